@@ -121,6 +121,7 @@ export { isCustomerName, prefixOfCustomer } from "@quipu/tables/common/customer-
 export { type Period, windowOfPeriod } from "@quipu/tables/rules/period";
 export { offsetsOf, type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 export { isWarningLevel, type WarningLevel } from "@quipu/tables/rules/warning-level";
+export { isRate, type Rate } from "@quipu/tables/rules/rate";
 export { RuleSet } from "@quipu/tables/rules/rule-set";
 export {
   decodeRules,

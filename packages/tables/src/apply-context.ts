@@ -48,6 +48,8 @@ export class ApplyContext {
   pinnedMs: number | undefined = undefined;
   /** The number of a read outside the log, so that each makes other random choices. 0 within the log. */
   unloggedRead = 0;
+  /** The time up to which counters have drained for a read outside the log, where log time may stand still; otherwise 0. */
+  readTimeMs = 0;
   readonly once: OnceHead = new OnceHead();
 
   isExhausted(resource: StateResource): boolean {

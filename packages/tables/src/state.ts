@@ -196,6 +196,10 @@ export class State implements EndContext, Meta {
     return this.context.pinnedMs ?? this.logTimeMs;
   }
 
+  get drainTimeMs(): number {
+    return Math.max(this.commandTimeMs, this.context.readTimeMs);
+  }
+
   /** False for the entries of large tables that a machine with `onlySlot` need not load or import. */
   needsEntry(entry: EntryCursor): boolean {
     if (this.onlySlot === undefined || entry.slot === this.onlySlot) return true;

@@ -2,9 +2,11 @@
 import { type Int64, int64Format } from "@quipu/core";
 import {
   bookLimits,
+  isRate,
   isWarningLevel,
   type KeyRuleChange,
   type Period,
+  type Rate,
   retentionMsMax,
   type RuleProperties,
   type WarningLevel,
@@ -196,6 +198,7 @@ function periodsAt(args: CommandArguments, index: number): number {
 export function readPeriodWords(args: CommandArguments, from: number): Period {
   const { words: given, next } = keywordAt(args, from) === "EVERY" ? windowAt(args, from) : { words: null, next: from };
   if (given === null || next < args.length) throw new Refusal("ERR expected EVERY window [ZONE zone] [FROM date]");
+  if (isFirstUse(given)) throw new Refusal("ERR a billing period begins on a date, not at first use");
   const parsed = parseWords(given);
   if (typeof parsed === "string") throw new Refusal(`ERR ${parsed}`);
   const { length, zone, localMs } = parsed;
@@ -277,9 +280,31 @@ export function wordsOfRule(properties: RuleProperties): readonly string[] {
   return [...others, ...every, ...wordsOfWarnings(properties)];
 }
 
+// Parses and formats a rate: `600/minute`, `5/10s`.
+
+const intervalsMs = new Map([
+  ["second", 1_000],
+  ["minute", 60_000],
+  ["hour", 3_600_000],
+  ["day", 86_400_000],
+  ["week", 7 * 86_400_000],
+]);
+
+/** Returns the rate, or an error text. */
+export function parseRate(text: string): Rate | string {
+  const [, amount, interval = ""] = /^(\d{1,16})\/(.+)$/.exec(text.toLowerCase()) ?? [];
+  const rate = { amount: Number(amount), intervalMs: intervalsMs.get(interval) ?? parseDuration(interval) ?? 0 };
+  if (isRate(rate)) return rate;
+  return `${text} is not a rate; use an amount of at least 1 per second, minute, hour, day, week, or duration of up to 31d, such as 600/minute or 5/10s`;
+}
+
+export function rateText({ amount, intervalMs }: Rate): string {
+  return `${amount}/${[...intervalsMs].find(([, ms]) => ms === intervalMs)?.[0] ?? formatDuration(intervalMs)}`;
+}
+
 // Parses and formats the window of a rule: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`.
 
-interface WindowWords {
+export interface WindowWords {
   readonly every: string;
   readonly zone?: string | undefined;
   readonly from?: string | undefined;
@@ -333,6 +358,7 @@ function parseWords({ every, zone = "UTC", from }: WindowWords): ParsedWords | s
 
 /** Returns the window, or an error text. */
 export function parseWindow(given: WindowWords, nowMs: number): Window | string {
+  if (isFirstUse(given)) return firstUseWindow(given);
   const parsed = parseWords(given);
   if (typeof parsed === "string") return parsed;
   const [{ length, zone, localMs }, knownUntilMs] = [parsed, nowMs + knownAheadMs];
@@ -344,6 +370,19 @@ export function parseWindow(given: WindowWords, nowMs: number): Window | string 
     offsets: zoneOffsets(zone, nowMs - knownBehindMs, knownUntilMs),
     knownUntilMs,
   };
+}
+
+const isFirstUse = ({ from }: WindowWords): boolean => from?.toLowerCase() === "first-use";
+
+/** A window that begins at first use has a fixed length, so a day has 24 hours. */
+function firstUseWindow({ every, zone }: WindowWords): Window | string {
+  const parsed = parseWords({ every });
+  if (typeof parsed === "string") return parsed;
+  if (zone !== undefined) return "a window that begins at first use has no time zone";
+  const { unit, count } = parsed.length;
+  if (unit === "month") return `a window that begins at first use needs a fixed length such as 30d, not ${every}`;
+  const length = { unit: "ms", count: unit === "day" ? count * dayMs : count } as const;
+  return { ...fixedWindow({ length, zone: "UTC", localMs: 0 }, 0), fromFirstUse: true };
 }
 
 /** Windows of a fixed length are aligned with the zone's clock once, at `atMs`, and ignore later changes of its offset. */
@@ -379,6 +418,7 @@ export function windowText(window: Window): string {
     .slice(0, localMs % 60_000 === 0 ? 16 : 19)
     .replace(/T00:00$/, "");
   const length = name ?? (unit === "day" ? `${count}d` : formatDuration(count));
+  if (window.fromFirstUse === true) return `${length} FROM first-use`;
   return `${length}${zone === "UTC" ? "" : ` ZONE ${zone}`}${isUsual ? "" : ` FROM ${from}`}`;
 }
 

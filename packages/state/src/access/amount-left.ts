@@ -2,6 +2,8 @@
 import { type Int64, int64Saturate } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
+import type { Rate } from "@quipu/tables/rules/rate";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { firstValueOf } from "./first-value.ts";
 import { valueForRead } from "./grant-ends.ts";
@@ -14,6 +16,7 @@ export interface Balance {
   readonly maximum: Int64 | null;
   /** True if a rule says `MAX`, even `MAX NONE`. */
   readonly namesMaximum: boolean;
+  readonly rate: Rate | null;
   /** The sums of what open holds take (0 or less) and add. They may have more than 64 bits. */
   readonly down: number | bigint;
   readonly up: number | bigint;
@@ -25,23 +28,24 @@ export interface Balance {
 /** Returns the balance of a live key. A value that is not an integer counts as 0. */
 export function balanceOf(state: State, id: number, value: Int64 | Uint8Array = valueForRead(state, id)): Balance {
   const { counters } = state;
-  const { minimum, maximum, namesMaximum } = counters.ruleOf(id);
+  const { minimum, maximum, namesMaximum, rate, window } = counters.ruleOf(id);
   return {
     value: typeof value === "object" ? 0 : value,
     minimum,
     maximum,
     namesMaximum,
+    rate,
     down: counters.held.sum(id, minimumEnd),
     up: counters.held.sum(id, maximumEnd),
     holds: counters.held.holds(id),
-    windowEndMs: expiryOfNew(state, id, 0),
+    windowEndMs: window?.fromFirstUse === true ? expiresAt(state, id) : expiryOfNew(state, id, 0),
   };
 }
 
 /** Returns the balance of a counter that does not exist. Holds may have reserved under its name. */
 export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs: number = state.logTimeMs): Balance {
   const { counters } = state;
-  const { minimum, maximum, namesMaximum } = counters.rules.find(database, key);
+  const { minimum, maximum, namesMaximum, rate } = counters.rules.find(database, key);
   const times = counters.periods.timesFor(database, key);
   const id = counters.lookup(database, key, 0, key.length);
   const { amounts } = counters.heldNames;
@@ -50,6 +54,7 @@ export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs
     minimum,
     maximum,
     namesMaximum,
+    rate,
     down: id < 0 ? 0 : amounts.sum(id, minimumEnd),
     up: id < 0 ? 0 : amounts.sum(id, maximumEnd),
     holds: id < 0 ? 0 : amounts.holds(id),
@@ -59,11 +64,11 @@ export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs
 
 /**
  * Returns the end towards which a counter is used up. A quota counts up: its rules say `MAX` and it has either no minimum
- * or windows, or it has windows and no bounds. Every other counter is a stock, and counts down.
+ * or windows, or it has windows and no bounds, or a rate. Every other counter is a stock, and counts down.
  */
-export function usedEnd({ minimum, namesMaximum, windowEndMs }: Balance): BoundEnd {
+export function usedEnd({ minimum, namesMaximum, windowEndMs, rate }: Balance): BoundEnd {
   const isQuota = minimum === null ? namesMaximum || windowEndMs > 0 : namesMaximum && windowEndMs > 0;
-  return isQuota ? maximumEnd : minimumEnd;
+  return isQuota || rate !== null ? maximumEnd : minimumEnd;
 }
 
 /** Returns what is left of a stock or a quota, or null for a quota without a limit. */

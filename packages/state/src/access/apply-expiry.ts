@@ -3,7 +3,7 @@ import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
 import { refusalOfRemoval } from "./hold-refusal.ts";
-import { isInWindow } from "./windows.ts";
+import { endsByRule } from "./windows.ts";
 
 /** Results of {@link resolveExpiry} for changes that keep or remove the expiry. All other results are times >= 0. */
 export const keepExpiry = -2;
@@ -27,7 +27,7 @@ export function resolveExpiry(state: State, change: ExpiryChange): number | unde
  * Returns an error if the change would delete a counter with open holds. `id` is -1 for a key that does not exist yet.
  */
 export function refusalOfExpiry(state: State, id: number, resolved: number): OutcomeValue | undefined {
-  if (id >= 0 && isInWindow(state, id)) return undefined;
+  if (id >= 0 && endsByRule(state, id)) return undefined;
   return resolved >= 0 && resolved <= state.commandTimeMs ? refusalOfRemoval(state.counters, id) : undefined;
 }
 
@@ -36,7 +36,7 @@ export function refusalOfExpiry(state: State, id: number, resolved: number): Out
  * alone if it belongs to a rule.
  */
 export function changeExpiry(state: State, id: number, resolved: number): void {
-  if (resolved === keepExpiry || isInWindow(state, id)) return;
+  if (resolved === keepExpiry || endsByRule(state, id)) return;
   if (resolved !== clearExpiry && resolved <= state.commandTimeMs) state.counters.remove(id, state.lsn, state.index);
   else state.counters.setExpiry(id, resolved);
 }

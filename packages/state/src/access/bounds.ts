@@ -34,6 +34,7 @@ export function refusalOfStep(store: KeyStore, name: KeyName, id: number, next: 
   const entry = id < 0 ? heldEntry(store, name) : id;
   if (!store.rules.has(database) && (entry < 0 || !store.isLimitedItself(entry))) return null;
   const rule = id < 0 ? store.rules.find(database, key) : store.ruleOf(id);
+  if (rule.rate !== null && typeof next === "object") return "NOT_AN_INTEGER";
   if (rule.onlyUp) {
     if (typeof next === "object") return "NOT_AN_INTEGER";
     const present = id < 0 ? 0 : store.value(id);
@@ -75,5 +76,6 @@ export function refusalOfEntry(
   { database, key }: KeyName,
   value: Int64 | Uint8Array,
 ): ErrorCode | null {
-  return refusalOfNew(store.rules.find(database, key), value);
+  const rule = store.rules.find(database, key);
+  return rule.rate !== null && typeof value === "object" ? "NOT_AN_INTEGER" : refusalOfNew(rule, value);
 }

@@ -29,8 +29,12 @@ export function endDueGrants(state: State, id: number, index: number): void {
 
 /** Returns the value of a live key, without the grants that are due. */
 export function valueForRead(state: State, id: number): Int64 | Uint8Array {
-  const untilMs = state.hasOverdue ? dueUntilMs(state, id) : -1;
-  return untilMs < 0 ? state.counters.value(id) : state.counters.grants.afterEnds(id, untilMs).value;
+  const { counters } = state;
+  if (!state.hasOverdue) return counters.value(id);
+  const untilMs = dueUntilMs(state, id);
+  if (untilMs >= 0) return counters.grants.afterEnds(id, untilMs).value;
+  // A counter that is older than its rate drains already.
+  return counters.rules.areWindowsSettled ? counters.value(id) : counters.rates.value(id);
 }
 
 /** Returns the grants that belong to {@link valueForRead}. */

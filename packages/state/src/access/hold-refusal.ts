@@ -7,7 +7,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
-import { amountLeft, amountReserved, balanceOf, balanceOfMissing } from "./amount-left.ts";
+import { amountLeft, amountReserved, type Balance, balanceOf, balanceOfMissing } from "./amount-left.ts";
 import { firstValueOf } from "./first-value.ts";
 
 type Addition = KeyName & { readonly delta: Int64 };
@@ -39,8 +39,15 @@ export function detailOfRefusal(state: State, id: number, addition: Addition): E
     held: amountReserved(balance, end),
     available: amountLeft({ ...balance, minimum, maximum }, end),
     holdEndMs: balance.holds > 0 ? state.counters.held.nextEndMs(id) : 0,
-    windowEndMs: balance.windowEndMs,
+    windowEndMs: balance.rate === null ? balance.windowEndMs : isPresent ? fitsAtMs(state, id, balance, delta) : 0,
   };
+}
+
+/** Returns the time at which a live counter has drained enough for `delta`, or 0 if draining alone makes no room. */
+function fitsAtMs(state: State, id: number, balance: Balance, delta: Int64): number {
+  const room = BigInt(amountLeft({ ...balance, value: 0 }, maximumEnd)) - BigInt(delta);
+  const waitMs = delta > 0 && room >= 0n ? state.counters.rates.msUntil(id, Number(room)) : Infinity;
+  return waitMs === Infinity ? 0 : state.drainTimeMs + Math.max(1, waitMs);
 }
 
 /** Returns the error outcome for a refused write of the value `next`. */

@@ -93,8 +93,13 @@ function entriesOf(state: State, id: number, bytes: number): EntryChange[] {
 
 function entryOf(state: State, id: number, heldMark: Position | null, expiresAtMs: number): EntryChange {
   const { counters } = state;
+  // The image of a counter that drains must not change with time.
+  const isOlder = !counters.rules.areWindowsSettled && counters.ruleOf(id).rate !== null;
+  const drain =
+    counters.rates.get(id) ?? (isOlder ? { changedAtMs: counters.rules.windowsSinceMs, remainder: 0 } : undefined);
   const content = {
-    value: valueForRead(state, id),
+    value: drain === undefined || counters.grants.has(id) ? valueForRead(state, id) : counters.storedValue(id),
+    drain,
     collection: counters.collections.get(id),
     ordinal: counters.fields.ordinalOf(id),
     versionLsn: 0,

@@ -12,6 +12,7 @@ export function putContent(state: State, database: number, key: Uint8Array, cont
   counters.write(id, content.value, state.lsn, state.index);
   counters.setCollection(id, content.collection);
   counters.fields.setOrdinal(id, content.ordinal);
+  counters.rates.set(id, content.drain);
   counters.setExpiry(id, content.expiresAtMs);
 }
 
@@ -47,5 +48,6 @@ export function renewKey({ counters, lsn, index }: State, id: number, change: "t
   else counters.drop(id);
   const next = counters.ensure(database, key);
   counters.setExpiry(next, expiresAtMs);
+  if (change === "type") counters.rates.start(next);
   return next;
 }

@@ -26,13 +26,17 @@ export function isEndInDoubt({ logTimeMs, context }: State, endMs: number): bool
   return endMs > logTimeMs && endMs <= context.doubtedMs;
 }
 
-/** True if the key, its window, or one of its grants or holds has ended by the clock only. The key need not exist. */
+/**
+ * True if the key, its window, or one of its grants or holds has ended by the clock only, or if it has a rate or
+ * would begin a window. The key need not exist.
+ */
 export function isKeyInDoubt(state: State, name: KeyName): boolean {
   const { counters, logTimeMs } = state;
   const { doubtedMs } = state.context;
   const { database, key } = name;
   if (database === systemDatabase) return false;
   if (database >= firstFieldDatabase && isKeyInDoubt(state, hashNameOf(name))) return true;
+  if (counters.rules.hasWindows && counters.rules.find(database, key).rate !== null) return true;
   const id = counters.lookup(database, key, 0, key.length);
   if (id >= 0 && counters.isPresent(id)) {
     if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;
@@ -40,7 +44,8 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
   } else if (id >= 0 && counters.heldNames.amounts.nextEndMs(id) <= doubtedMs) return true;
-  return isEndInDoubt(state, counters.periods.timesFor(database, key)?.at(logTimeMs).endMs ?? 0);
+  const times = counters.periods.timesFor(database, key);
+  return times !== null && (times.window.fromFirstUse === true || isEndInDoubt(state, times.at(logTimeMs).endMs));
 }
 
 /** True if the open hold with this id has ended by the clock. */

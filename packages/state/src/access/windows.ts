@@ -20,7 +20,7 @@ export function expiryOfNew({ counters, logTimeMs }: State, id: number, otherwis
   return counters.periods.timesOf(id)?.at(logTimeMs).endMs ?? otherwise;
 }
 
-/** Creates a key with value 0, in its window. `found` is the result of the lookup that must come just before. */
+/** Creates a key with value 0, in its window or draining at its rate. `found` is the result of the lookup that must come just before. */
 export function createCounter(
   state: State,
   database: number,
@@ -37,6 +37,7 @@ export function createCounter(
   const expiring = hash < 0 ? id : hash;
   const expiresAtMs = expiryOfNew(state, expiring, -1);
   if (expiresAtMs >= 0) counters.setExpiry(expiring, expiresAtMs);
+  else counters.rates.start(id);
   return id;
 }
 
@@ -47,9 +48,14 @@ export function ensureCounter(state: State, database: number, key: Uint8Array): 
   return isPresent ? found : createCounter(state, database, key, 0, key.length, found);
 }
 
-/** True if the key's rule has windows, and therefore controls its expiry. */
+/** True if the key's rule has windows. */
 export function isInWindow({ counters }: State, id: number): boolean {
   return counters.rules.hasWindows && counters.ruleOf(id).times !== null;
+}
+
+/** True if the key's rule has windows or a rate, and therefore controls its expiry. */
+export function endsByRule(state: State, id: number): boolean {
+  return isInWindow(state, id) || state.counters.rates.drains(id);
 }
 
 /** Returns the mark by which holds and grants identify a live counter. It gets the current position if it has none. */

@@ -234,12 +234,13 @@ function upTo(state: State, { database, key }: KeyName, id: number, wanted: Int6
 }
 
 /**
- * Returns the amount with the mark of its counter. If the counter does not exist, the mark is null and the amount is
- * held under the name.
+ * Returns the amount with the mark of its counter. If the counter does not exist, or goes when it has drained, the mark
+ * is null and the amount is held under the name.
  */
 function marked(state: State, { key, delta }: Amount, id: number): HeldAmount {
   const { counters } = state;
-  if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrant: 0, stream: null };
+  if (id < 0 || counters.rates.drains(id))
+    return { key, delta, mark: null, windowEndMs: 0, afterGrant: 0, stream: null };
   const windowEndMs = isInWindow(state, id) ? Math.max(0, counters.expiresAt(id)) : 0;
   return { key, delta, mark: markOf(state, id), windowEndMs, afterGrant: counters.grants.lastClosed(id), stream: null };
 }

@@ -420,6 +420,7 @@ export abstract class MachineView {
     retained.isReading = true;
     state.budget.begin(this.stepsOfReads());
     state.context.unloggedRead = ++this.#reads;
+    if (state.counters.rules.hasWindows) state.context.readTimeMs = this.presentMs;
     const { doubtedMs } = state.context;
     state.doubt(this.#doubtedMs());
     try {
@@ -437,6 +438,7 @@ export abstract class MachineView {
       retained.lookups = ofRecords;
       retained.isReading = false;
       state.context.unloggedRead = 0;
+      state.context.readTimeMs = 0;
       state.context.doubtedMs = doubtedMs;
     }
   }

@@ -141,7 +141,7 @@ function problemOf(
   if ((expiresAtMs ?? startsAtMs) > clockMs + grantLimits.lifetimeMaxMs) return "tooLong";
   const rule = counters.rules.find(database, key);
   const minimum = counter < 0 ? rule.minimum : counters.bound(counter, minimumEnd);
-  if (rule.times !== null || rule.onlyUp || (minimum ?? 0) > 0) return "rule";
+  if (rule.times !== null || rule.rate !== null || rule.onlyUp || (minimum ?? 0) > 0) return "rule";
   if (counter >= 0 && counters.expiresAt(counter) >= 0) return "expires";
   if (grants.filter(({ left }) => left > 0).length >= grantLimits.perCounterMax) return "tooMany";
   return Number.isSafeInteger(sumLeft(grants) + amount) ? undefined : "tooMuch";

@@ -69,7 +69,7 @@ function refusalOfTarget(
   });
 }
 
-/** Replaces the target. If its rule has windows, it expires with the current one. */
+/** Replaces the target. If its rule has windows, it expires with the current one. If it has a rate, it drains. */
 function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collection }: Moved): void {
   const { counters, lsn, index } = state;
   const replaced = counters.find(target.database, target.key);
@@ -80,7 +80,9 @@ function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collect
   const id =
     collection === undefined ? counters.ensure(target.database, target.key) : putMoved(state, target, collection);
   if (collection === undefined) counters.write(id, value, lsn, index);
-  counters.setExpiry(id, expiryOfNew(state, id, expiresAtMs));
+  if (counters.rules.hasWindows) counters.rates.start(id);
+  if (counters.rates.drains(id)) counters.rates.alignEnd(id, expiresAtMs);
+  else counters.setExpiry(id, expiryOfNew(state, id, expiresAtMs));
 }
 
 /** Returns the error if this key cannot be renamed, whatever the other key is. */
@@ -207,8 +209,8 @@ const putEntry = define("putEntry", {
     const kept =
       refusalOfGrants(state, present) ?? refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
     if (kept !== undefined) return kept;
-    const isInWindows = counters.rules.find(database, key).window !== null;
-    if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && !isInWindows) {
+    const { window, rate } = counters.rules.find(database, key);
+    if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && window === null && rate === null) {
       if (present >= 0) counters.remove(present, state.lsn, state.index);
       return ok;
     }

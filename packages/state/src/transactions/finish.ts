@@ -144,7 +144,7 @@ export function expireIfDue(state: State, { database, key }: Reservation): void 
   if (id < 0) return;
   if (state.counters.grants.isDue(id, state.logTimeMs)) state.counters.grants.reschedule(id);
   const expiresAtMs = state.counters.expiresAt(id);
-  if (expiresAtMs < 0 || expiresAtMs > state.logTimeMs) return;
+  if (expiresAtMs < 0 || expiresAtMs > state.logTimeMs || state.counters.rates.postpone(id, state.logTimeMs)) return;
   state.counters.remove(id, state.lsn, state.index);
   state.expiredKeys++;
 }

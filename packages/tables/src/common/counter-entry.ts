@@ -40,8 +40,16 @@ export interface StoredGrants {
   readonly spendable: number;
 }
 
+/** What a counter with a rate stores besides its value (counters/draining-counters.ts). */
+export interface Drain {
+  /** The log time at which it had that value. */
+  readonly changedAtMs: number;
+  /** The fraction of a unit that had drained by then, times the rate's `intervalMs`. */
+  readonly remainder: number;
+}
+
 export interface CounterContent {
-  /** The value, or `collectionValue`. */
+  /** The value at the last change, or `collectionValue`. */
   readonly value: Int64 | Uint8Array;
   readonly collection: Collection | null;
   /** The index of a field in the order of insertion. 0 for other entries, and for fields that came to a large hash. */
@@ -58,22 +66,25 @@ export interface CounterContent {
   /** The warning marks of the counter (watch/crossing-watch.ts); 0 if it has none. */
   readonly warned: number;
   readonly grants: StoredGrants | null;
+  readonly drain?: Drain | undefined;
 }
 
 /** The first byte of an integer that has nothing but its version. */
 export const plainContent = 0;
 const isBytes = 1;
 const hasExpiry = 2;
+const hasDrain = 4;
 const hasGrants = 8;
 const hasHeldMark = 16;
 /** The type follows, and then the packed content of a collection, or the ordinal of a field. */
 const hasType = 32;
 const typeCodec = codec.oneOf(keyTypes);
+const drainCodec = codec.struct<Drain>({ changedAtMs: codec.varint, remainder: codec.varint });
 /** The warning marks use the two bits above the other flags. */
 const warnedShift = 6;
 
 export function writeContent(writer: ByteWriter, content: CounterContent): void {
-  const { value, collection, ordinal, expiresAtMs, heldMark, grants } = content;
+  const { value, collection, ordinal, expiresAtMs, heldMark, grants, drain } = content;
   const isTyped = collection !== null || ordinal > 0;
   const bytes = typeof value === "object" && collection === null;
   writer.u8(
@@ -81,6 +92,7 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
       (isTyped ? hasType : 0) |
       (expiresAtMs >= 0 ? hasExpiry : 0) |
       (heldMark === null ? 0 : hasHeldMark) |
+      (drain === undefined ? 0 : hasDrain) |
       (grants === null ? 0 : hasGrants) |
       (content.warned << warnedShift),
   );
@@ -93,6 +105,7 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
   writer.varint(content.versionIndex);
   if (expiresAtMs >= 0) writer.varint(expiresAtMs);
   if (heldMark !== null) positionCodec.write(writer, heldMark);
+  if (drain !== undefined) drainCodec.write(writer, drain);
   if (grants === null) return;
   writer.bytesWithLength(grants.list);
   writer.varint(grants.spendable);
@@ -113,6 +126,7 @@ export function readContent(reader: ByteReader): CounterContent {
     expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
     heldMark: (flags & hasHeldMark) === 0 ? null : positionCodec.read(reader),
     warned: (flags >>> warnedShift) & 3,
+    drain: (flags & hasDrain) === 0 ? undefined : drainCodec.read(reader),
     grants: (flags & hasGrants) === 0 ? null : { list: reader.bytes().slice(), spendable: reader.varint() },
   };
 }

@@ -123,7 +123,8 @@ export class ClosedWindows {
     const times = counters.periods.timesOf(id) as WindowTimes;
     const endMs = windowEndMsOf(counters, id);
     // A key that has expired before its rule came may be older than all windows that its period remembers.
-    const startMs = Math.max(0, Math.min(times.at(endMs - 1).startMs, endMs));
+    const { fromFirstUse, count } = times.window;
+    const startMs = Math.max(0, fromFirstUse === true ? endMs - count : Math.min(times.at(endMs - 1).startMs, endMs));
     const mark = counters.held.holdsByMark(id) > 0 ? counters.heldMark(id) : null;
     const untilMs = mark === null ? keptUntilMs(counters.ruleOf(id), times, endMs) : times.at(endMs).endMs;
     return { startMs, endMs, used: counters.value(id) as Int64, limit: counters.ruleOf(id).maximum, mark, untilMs };

@@ -15,10 +15,12 @@ import {
   hasOrdinal,
   hasReserved,
   inlineKeyWords,
+  isDraining,
   keyRuleFlags,
   kindMask,
   kindNumber,
 } from "../storage/counter-fields.ts";
+import type { DrainingCounters } from "./draining-counters.ts";
 import type { CounterGrants } from "./grants.ts";
 
 /** The parts of the counter table that this module uses. */
@@ -27,7 +29,8 @@ interface Counters {
   readonly grants: CounterGrants;
   readonly collections: Collections;
   readonly fields: HashFields;
-  value(id: number): Int64 | Uint8Array;
+  readonly rates: DrainingCounters;
+  storedValue(id: number): Int64 | Uint8Array;
   expiresAt(id: number): number;
   heldMark(id: number): Position | null;
 }
@@ -45,14 +48,14 @@ export function hashCounter(store: Counters, table: ByteTable, id: number, hash:
   hash.word(chunk[offset + fieldVersionIndex] as number);
   hash.word(flags);
   hash.words(chunk, offset + fieldValue, offset + table.inlineField + (isInline ? keyWords : 0));
-  const isPlain = (flags & (kindMask | hasExpiry | hasHeldMark | hasGrants | hasOrdinal)) === kindNumber;
+  const isPlain = (flags & (kindMask | hasExpiry | hasHeldMark | hasGrants | hasOrdinal | isDraining)) === kindNumber;
   if (!isPlain || !isInline) hashRest(store, table, id, hash);
 }
 
 /** Adds what is not in the entry itself to the hash. */
 function hashRest(store: Counters, table: ByteTable, id: number, hash: ContentHash): void {
   table.hashOutlyingKey(id, hash);
-  const value = store.value(id);
+  const value = store.storedValue(id);
   if (typeof value === "bigint") hash.bigint(value);
   else if (typeof value === "object") hash.constant(value);
   hash.double(store.expiresAt(id));
@@ -60,6 +63,11 @@ function hashRest(store: Counters, table: ByteTable, id: number, hash: ContentHa
   store.collections.hash(id, hash);
   const ordinal = store.fields.ordinalOf(id);
   if (ordinal > 0) hash.double(ordinal);
+  const drain = store.rates.get(id);
+  if (drain !== undefined) {
+    hash.double(drain.changedAtMs);
+    hash.double(drain.remainder);
+  }
   const mark = store.heldMark(id);
   if (mark === null) return;
   hash.double(mark.lsn);

@@ -26,7 +26,10 @@ export function endCounter(counters: Counters, id: number, context: EndContext):
     return counters.expiry.setAside(id);
   }
   const now = { counters, logTimeMs: context.logTimeMs };
-  if (!hasEnded(now, id)) return enterWindow(now, id);
+  if (!hasEnded(now, id)) {
+    enterWindow(now, id);
+    return void counters.rates.postpone(id, now.logTimeMs);
+  }
   counters.remove(id, context.lsn, context.index);
   context.expiredKeys++;
 }

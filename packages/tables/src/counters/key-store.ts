@@ -52,6 +52,7 @@ import {
   hasHeldMark,
   hasReserved,
   inlineKeyWords,
+  isDraining,
   isOfHash,
   kindAbsent,
   kindBig,
@@ -71,6 +72,7 @@ import type { SplitChild, TableSplit } from "../storage/table-split.ts";
 import { ClosedWindows } from "./closed-windows.ts";
 import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
+import { type DrainClock, DrainingCounters } from "./draining-counters.ts";
 import { endCounter } from "./end-counter.ts";
 import { CounterGrants, type GrantSummary } from "./grants.ts";
 import { HeldCounters, type HeldKey, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
@@ -123,6 +125,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly collections: Collections;
   readonly fields: HashFields;
   readonly grants: CounterGrants;
+  readonly rates: DrainingCounters;
   readonly periods: Periods;
   readonly windows: ClosedWindows;
   readonly outliving: OutlivingHolds;
@@ -138,7 +141,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** The latest loaded keys, which all belong to one slot, and are not in its list or in the sizes yet. */
   readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
-  constructor(seed: number, writer: ByteWriter, sum: HashSum, shard: { readonly featureLevel: number }) {
+  constructor(seed: number, writer: ByteWriter, sum: HashSum, shard: DrainClock & { readonly featureLevel: number }) {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.keyRules = new KeyRules(this, this.#table);
     this.rules = new RuleTable(sum, this.keyRules);
@@ -151,6 +154,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.collections = new Collections(this.#words);
     this.fields = new HashFields(this, this.#table);
     this.grants = new CounterGrants(this, this.#table, shard);
+    this.rates = new DrainingCounters(this, this.#words, shard);
     this.periods = new Periods(this, this.#table);
     this.windows = new ClosedWindows(this, shard);
     this.outliving = new OutlivingHolds(seed);
@@ -351,7 +355,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
       this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
       if (link !== null) this.fields.attach(id, link);
     }
+    this.rates.set(id, undefined);
     this.writeAlone(id, content.value, content.versionLsn, content.versionIndex);
+    this.rates.set(id, content.drain);
     this.setCollection(id, content.collection);
     this.fields.setOrdinal(id, content.ordinal);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
@@ -386,6 +392,13 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   value(id: number): Int64 | Uint8Array {
+    const flags = this.#words.word(id, fieldFlags) & (kindMask | isDraining);
+    if (flags === kindNumber) return this.#words.double(id, fieldValue);
+    return (flags & isDraining) === 0 ? this.storedValue(id) : this.rates.value(id);
+  }
+
+  /** The value at the last change, since which a counter with a rate has drained. */
+  storedValue(id: number): Int64 | Uint8Array {
     switch (this.#words.word(id, fieldFlags) & kindMask) {
       case kindNumber:
         return this.#words.double(id, fieldValue);
@@ -458,6 +471,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.onChange?.(id);
     const flags = this.#words.word(id, fieldFlags);
     if ((flags & hasGrants) !== 0) this.#spendGrants(id, value);
+    if ((flags & isDraining) !== 0) this.rates.beforeWrite(id, value);
     if (typeof value === "number") {
       if ((flags & kindMask) !== kindNumber) this.#setKind(id, kindNumber);
       this.#words.setDouble(id, fieldValue, value);
@@ -651,7 +665,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
 
   content(id: number): CounterContent {
     return {
-      value: this.value(id),
+      value: this.storedValue(id),
       collection: this.collections.get(id),
       ordinal: this.fields.ordinalOf(id),
       versionLsn: this.versionLsn(id),
@@ -660,6 +674,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
       heldMark: this.heldMark(id),
       warned: this.warned(id),
       grants: this.#hasGrants(id) ? this.grants.get(id) : null,
+      drain: this.rates.get(id),
     };
   }
 
@@ -769,6 +784,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
     if (content.warned !== 0) this.setWarned(id, content.warned);
     this.setGrants(id, content.grants);
+    this.rates.set(id, content.drain);
   }
 
   finishLoad(): void {

@@ -74,6 +74,7 @@ export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRu
     retentionMs: inherited.retentionMs,
     refusalRetentionMs: inherited.refusalRetentionMs,
     window: inherited.window,
+    rate: inherited.rate,
     keep: inherited.keep,
     warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
     warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,

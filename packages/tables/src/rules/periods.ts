@@ -71,6 +71,7 @@ export class Periods {
    * becomes shorter.
    */
   follows(database: number, ofRule: WindowTimes, meantForMs: number | undefined, customer: () => Uint8Array): boolean {
+    if (ofRule.window.fromFirstUse === true) return false;
     const lengthMs = lengthMsOf(ofRule.window);
     if (2 * lengthMs > (meantForMs ?? 0)) return true;
     const { times } = this.#entries.rules.inherited(database, prefixOfCustomer(customer()));

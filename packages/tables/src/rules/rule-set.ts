@@ -27,6 +27,7 @@ export const noRule: EffectiveRule = {
   retentionMs: null,
   refusalRetentionMs: null,
   window: null,
+  rate: null,
   keep: null,
   warnBelow: null,
   warnAbove: null,
@@ -51,6 +52,7 @@ export class RuleSet {
   /** Each flag is true if some rule has that property. Most lists have none, and then commands skip the check. */
   readonly hasOnlyUp: boolean;
   readonly hasRetention: boolean;
+  /** Rates count too: both let the rule decide when a counter ends. */
   readonly hasWindows: boolean;
   readonly hasKeep: boolean;
   readonly hasWarnings: boolean;
@@ -64,15 +66,15 @@ export class RuleSet {
       const rules = list.rules.filter((rule) => rule.database === database);
       if (rules.length > 0) this.#entries[database] = entriesOf(rules, effective);
     }
-    // The rule of a hash applies to each of its fields, except for windows, which end the whole hash.
+    // The rule of a hash applies to each of its fields, except for windows, which end the whole hash, and rates.
     for (let database = 0; database < systemDatabase; database++) {
       const rules = list.rules.filter((rule) => rule.database === database);
-      const ofFields = rules.map((rule) => (rule.window === undefined ? rule : { ...rule, window: null }));
+      const ofFields = rules.map(ruleOfFields);
       if (rules.length > 0) this.#entries[firstFieldDatabase + database] = entriesOf(ofFields, effective);
     }
     this.effective = effective;
     this.hasOnlyUp = effective.some(({ onlyUp }) => onlyUp);
-    this.hasWindows = effective.some(({ window }) => window !== null);
+    this.hasWindows = effective.some(({ window, rate }) => window !== null || rate !== null);
     this.hasKeep = effective.some(keepsWindows);
     this.hasWarnings = effective.some(({ warnBelow, warnAbove }) => warnBelow !== null || warnAbove !== null);
     this.hasRetention = effective.some(
@@ -100,8 +102,8 @@ export class RuleSet {
   }
 
   /**
-   * A rule that shows why the list is invalid: a prefix appears twice, or has a minimum above its maximum. Undefined if
-   * the list is valid.
+   * A rule that shows why the list is invalid: a prefix appears twice, has a minimum above its maximum, or has a
+   * {@link conflictOf}. Undefined if the list is valid.
    */
   get problem(): Rule | undefined {
     for (const entries of this.#entries) {
@@ -111,10 +113,22 @@ export class RuleSet {
         const { minimum, maximum, sources } = rule;
         if (isTwice || (minimum !== null && maximum !== null && minimum > maximum))
           return sources.minimum ?? sources.maximum ?? this.list.rules[0];
+        if (conflictOf(rule) !== undefined) return sources.rate ?? sources.window;
       }
     }
     return undefined;
   }
+}
+
+function ruleOfFields(rule: Rule): Rule {
+  return { ...rule, ...(rule.window && { window: null }), ...(rule.rate && { rate: null }) };
+}
+
+/** Returns two properties of the rule that exclude each other, in the words of `Q.RULE SET`. */
+export function conflictOf({ rate, window, onlyUp, keep }: EffectiveRule): readonly [string, string] | undefined {
+  if (rate === null) return onlyUp && window?.fromFirstUse === true ? ["FROM first-use", "ONLYUP"] : undefined;
+  if (window !== null) return ["RATE", "EVERY"];
+  return onlyUp ? ["RATE", "ONLYUP"] : keep === null ? undefined : ["RATE", "KEEP"];
 }
 
 /** True if the closed windows of a key with this rule are kept. Then only additions may change it. */
@@ -123,13 +137,14 @@ export function keepsWindows({ keep, window }: EffectiveRule): boolean {
 }
 
 /**
- * True if every key expires at the same time under both sets: it has the same windows, and ONLYUP under both or
- * neither. Checking the prefixes of both lists is enough, because each key has the rule of one of them.
+ * True if every key expires at the same time under both sets: it has the same windows, and ONLYUP and a rate
+ * each under both or neither. Checking the prefixes of both lists is enough, because each key has the rule of one of them.
  */
 export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
   return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
     const rule = one.ruleFor(database, prefix);
     const otherRule = other.ruleFor(database, prefix);
+    if ((rule.rate === null) !== (otherRule.rate === null)) return false;
     return rule.onlyUp === otherRule.onlyUp && isSameWindow(rule.window, otherRule.window);
   });
 }
@@ -184,14 +199,17 @@ function entriesOf(rules: readonly Rule[], effective: EffectiveRule[]): readonly
 function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
   const window = rule.window?.forgottenAtMs === undefined ? rule.window : null;
   const own = Object.keys(noRule).filter((name) => rule[name as keyof RuleProperties] !== undefined);
+  const rate = rule.rate === undefined ? shorter.rate : rule.rate;
+  const inheritedMaximum = shorter.namesMaximum ? shorter.maximum : (rate?.amount ?? null);
   return {
     minimum: rule.minimum === undefined ? shorter.minimum : rule.minimum,
-    maximum: rule.maximum === undefined ? shorter.maximum : rule.maximum,
+    maximum: rule.maximum === undefined ? inheritedMaximum : rule.maximum,
     onlyUp: rule.onlyUp ?? shorter.onlyUp,
     overdraft: rule.overdraft ?? shorter.overdraft,
     retentionMs: rule.retentionMs === undefined ? shorter.retentionMs : rule.retentionMs,
     refusalRetentionMs: rule.refusalRetentionMs === undefined ? shorter.refusalRetentionMs : rule.refusalRetentionMs,
     window: window === undefined ? shorter.window : window,
+    rate,
     keep: rule.keep === undefined ? shorter.keep : rule.keep,
     warnBelow: rule.warnBelow === undefined ? shorter.warnBelow : rule.warnBelow,
     warnAbove: rule.warnAbove === undefined ? shorter.warnAbove : rule.warnAbove,

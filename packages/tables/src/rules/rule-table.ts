@@ -124,7 +124,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.hasRetention;
   }
 
-  /** True if some counters end with a window. */
+  /** True if some counters end with a window, or drain at a rate. */
   get hasWindows(): boolean {
     return this.#set.hasWindows;
   }

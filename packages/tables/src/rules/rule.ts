@@ -2,6 +2,7 @@
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
 import { databaseCodec, int64OrNull } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
+import { type Rate, rateCodec } from "./rate.ts";
 import { type WarningLevel, warningLevelCodec } from "./warning-level.ts";
 import { readWindow, type Window, writeWindow } from "./window.ts";
 
@@ -20,6 +21,8 @@ export interface RuleProperties {
   readonly refusalRetentionMs?: number | null;
   /** The counter ends with its window. */
   readonly window?: Window | null;
+  /** The counter drains toward 0. Without a maximum, it gets the amount of one interval. It excludes `window`. */
+  readonly rate?: Rate | null;
   /** The number of full periods for which a closed window stays after it has become final. It needs `window`. */
   readonly keep?: number | null;
   /** The thresholds of warnings, at either end. */
@@ -72,6 +75,7 @@ const properties: { readonly [Name in keyof RuleProperties]-?: Property<Required
   warnBelow: [8, warning],
   warnAbove: [9, warning],
   keep: [10, numberOrNull],
+  rate: [11, codec.nullable(rateCodec)],
 };
 
 const names = Object.keys(properties) as (keyof RuleProperties)[];

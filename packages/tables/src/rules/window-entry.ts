@@ -1,5 +1,6 @@
-/** Gives counters that are older than a rule its windows: see windows.ts. */
+/** Gives counters that are older than a rule its windows or its rate: see windows.ts. */
 import type { Position } from "../common/keys.ts";
+import type { DrainingCounters } from "../counters/draining-counters.ts";
 import type { Periods } from "./periods.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import type { RuleTable } from "./rule-table.ts";
@@ -8,6 +9,7 @@ import type { RuleTable } from "./rule-table.ts";
 export interface WindowCounters {
   readonly rules: RuleTable;
   readonly periods: Periods;
+  readonly rates: DrainingCounters;
   ruleOf(id: number): EffectiveRule;
   versionLsn(id: number): number;
   versionIndex(id: number): number;
@@ -23,6 +25,7 @@ interface Now {
 
 /** Returns the expiry time of a live key, or -1. Also correct for a key that does not have its window yet. */
 export function expiresAt(now: Now, id: number): number {
+  if (now.counters.rates.drains(id)) return now.counters.rates.endMs(id);
   const own = now.counters.expiresAt(id);
   return now.counters.rules.areWindowsSettled ? own : (expiryByRule(now, id) ?? own);
 }
@@ -32,7 +35,9 @@ export function expiresAt(now: Now, id: number): number {
  * expiring when its rule loses its windows. Otherwise invoice numbers would start again.
  */
 function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefined {
+  if (counters.rates.rateOf(id) !== null) return counters.rates.endMs(id);
   const times = counters.periods.timesOf(id);
+  if (times?.window.fromFirstUse === true) return windowEndMsOf(counters, id);
   if (times !== null) return times.at(logTimeMs).endMs;
   return counters.ruleOf(id).onlyUp ? -1 : undefined;
 }
@@ -41,7 +46,10 @@ function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefi
 export function windowEndMsOf(counters: WindowCounters, id: number): number {
   const [ownMs, { areWindowsSettled, windowsSinceMs }] = [counters.expiresAt(id), counters.rules];
   if (ownMs >= 0 && (areWindowsSettled || ownMs <= windowsSinceMs || wasUsedSinceRule(counters, id))) return ownMs;
-  return counters.periods.timesOf(id)?.at(windowsSinceMs).endMs ?? ownMs;
+  const times = counters.periods.timesOf(id);
+  const endMs = times?.at(windowsSinceMs).endMs ?? ownMs;
+  // A window that has begun at first use goes on when other rules change.
+  return times?.window.fromFirstUse === true && ownMs >= 0 ? Math.min(ownMs, endMs) : endMs;
 }
 
 /**
@@ -53,8 +61,12 @@ export function hasEnded(now: Now, id: number): boolean {
   const expiresAtMs = counters.expiresAt(id);
   const isPast = expiresAtMs >= 0 && expiresAtMs <= logTimeMs;
   const { areWindowsSettled, windowsSinceMs } = counters.rules;
+  const { rates } = counters;
+  if (rates.drains(id)) return isPast && !rates.outlasts(id, logTimeMs);
   if (areWindowsSettled) return isPast;
+  if (rates.rateOf(id) !== null) return (isPast && expiresAtMs <= windowsSinceMs) || !rates.outlasts(id, logTimeMs);
   const times = counters.periods.timesOf(id);
+  if (times?.window.fromFirstUse === true) return windowEndMsOf(counters, id) <= logTimeMs;
   if (times === null && !counters.ruleOf(id).onlyUp) return isPast;
   const { startMs, endMs } = times?.at(logTimeMs) ?? { startMs: 0, endMs: -1 };
   if (windowsSinceMs >= startMs) return isPast && expiresAtMs <= windowsSinceMs;
@@ -79,13 +91,18 @@ function wasUsedSinceRule(counters: WindowCounters, id: number): boolean {
 
 /** True if the key is older than the rule, and does not have the expiry yet that the rule gives it. */
 export function lacksWindow(now: Now, id: number): boolean {
-  if (now.counters.rules.areWindowsSettled) return false;
+  const { counters } = now;
+  if (counters.rules.areWindowsSettled) return false;
+  if (counters.ruleOf(id).rate !== null)
+    return !counters.rates.has(id) || (counters.rates.drains(id) && counters.expiresAt(id) < 0);
   const expiresAtMs = expiryByRule(now, id);
   // A key that has ended can have the right expiry by chance, if its old window ends together with the current one.
-  return expiresAtMs !== undefined && (now.counters.expiresAt(id) !== expiresAtMs || hasEnded(now, id));
+  return expiresAtMs !== undefined && (counters.expiresAt(id) !== expiresAtMs || hasEnded(now, id));
 }
 
-/** Gives the key the end of the present window, if it lacks one. */
+/** Gives the key the end of the present window, or lets it drain, if it lacks that. */
 export function enterWindow(now: Now, id: number): void {
-  if (lacksWindow(now, id)) now.counters.setExpiry(id, expiresAt(now, id));
+  if (!lacksWindow(now, id)) return;
+  now.counters.rates.start(id, now.counters.rules.windowsSinceMs);
+  now.counters.setExpiry(id, expiresAt(now, id));
 }

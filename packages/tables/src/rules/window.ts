@@ -31,6 +31,8 @@ export interface Window {
   readonly offsets: readonly ZoneOffset[];
   /** The time up to which the offsets are known. Nodes renew them long before. */
   readonly knownUntilMs: number;
+  /** Only with the unit "ms": each counter has its own window, which begins when it is created. */
+  readonly fromFirstUse?: true;
   /** The windows that these have replaced, and the log time of that change. Set by {@link replaceWindow}. */
   readonly previous?: { readonly window: Window; readonly untilMs: number };
   /**
@@ -58,11 +60,13 @@ const changesMax = 4;
 const rememberedWindows = 3;
 /** Marks the unit of windows that were deleted. */
 const deletedFlag = 0x80;
+/** Marks the unit of windows that begin at first use. */
+const firstUseFlag = 0x40;
 export const zoneBytesMax = 64;
 /** The most offsets of a window: two changes a year for a century. */
 export const offsetsMax = 200;
 /** The latest time for which the arithmetic is exact: some 250,000 years. */
-const timeMsMax = 8e15;
+export const timeMsMax = 8e15;
 /** The longest window in ms: a thousand years. */
 const countMax = 366_000 * dayMs;
 
@@ -88,7 +92,9 @@ export class WindowTimes {
     this.window = window;
   }
 
+  /** With `fromFirstUse`, returns the window of a counter that is created at this time. */
   at(timeMs: number): Span {
+    if (this.window.fromFirstUse === true) return { startMs: timeMs, endMs: this.after(timeMs, 1) };
     // The spans before a period's first window overlap. A cached one would make the result depend on earlier calls.
     if (timeMs < (this.window.first?.startMs ?? 0)) return spanAt(this.window, timeMs);
     const last = this.#last;
@@ -102,6 +108,8 @@ export class WindowTimes {
 
   /** Returns the end of the `count`-th regular window that begins at or after `timeMs`. */
   after(timeMs: number, count: number): number {
+    if (this.window.fromFirstUse === true)
+      return Math.max(timeMs, Math.min(timeMs + count * this.window.count, timeMsMax));
     const last = this.#lastAfter;
     if (timeMs === last.timeMs && count === last.count) return last.endMs;
     const number = numberAt(this.window, Math.min(timeMs, timeMsMax) - 1);
@@ -111,6 +119,7 @@ export class WindowTimes {
 
   /** Returns the start of the `count`-th regular window before the one that contains `timeMs`. */
   before(timeMs: number, count: number): number {
+    if (this.window.fromFirstUse === true) return timeMs - (count + 1) * this.window.count;
     return boundary(this.window, numberAt(this.window, Math.min(timeMs, timeMsMax)) - count);
   }
 }
@@ -192,7 +201,8 @@ function guess({ unit, count, anchorMs, offsets }: Window, timeMs: number): numb
  * windows are remembered for the length of one, and at least until the current one ends.
  */
 export function replaceWindow(old: Window | null, next: Window | null, nowMs: number): Window | null {
-  if (old === null) return next;
+  // Windows that begin at first use have no common boundaries, which a change could repeat or skip.
+  if (old === null || old.fromFirstUse === true || next?.fromFirstUse === true) return next;
   const { forgottenAtMs, ...window } = old;
   if (forgottenAtMs !== undefined && forgottenAtMs <= nowMs) return next;
   const untilMs = Math.min(nowMs, timeMsMax);
@@ -252,17 +262,19 @@ function toUtc(localMs: number, offsets: readonly ZoneOffset[]): number {
   return localMs;
 }
 
-type WindowTerms = Pick<Window, "unit" | "count" | "anchorMs" | "zone">;
+type WindowTerms = Pick<Window, "unit" | "count" | "anchorMs" | "zone" | "fromFirstUse">;
 
 /** True if two rules or periods have the same windows. Offsets are ignored, because nodes renew them. */
 export function isSameWindow(left: WindowTerms | null, right: WindowTerms | null): boolean {
   if (left === null || right === null) return left === right;
+  if (left.fromFirstUse !== right.fromFirstUse) return false;
   const { unit, count, anchorMs, zone } = right;
   return left.unit === unit && left.count === count && left.anchorMs === anchorMs && left.zone === zone;
 }
 
 export function writeWindow(writer: ByteWriter, window: Window | null): void {
-  const flag = window?.forgottenAtMs === undefined ? 0 : deletedFlag;
+  const flag =
+    (window?.forgottenAtMs === undefined ? 0 : deletedFlag) | (window?.fromFirstUse === true ? firstUseFlag : 0);
   writer.u8(window === null ? units.length : units.indexOf(window.unit) | flag);
   if (window === null) return;
   if (window.forgottenAtMs !== undefined) writer.varint(window.forgottenAtMs);
@@ -284,7 +296,8 @@ export function readWindow(reader: ByteReader, changes: number = 0): Window | nu
   const tag = reader.u8();
   if (tag === units.length) return null;
   if (changes > changesMax) throw new DecodeError(`a window with more than ${changesMax} changes`);
-  const unit = units[tag & ~deletedFlag];
+  const firstUse = tag === firstUseFlag && { fromFirstUse: true as const };
+  const unit = firstUse ? "ms" : units[tag & ~deletedFlag];
   if (unit === undefined) throw new DecodeError(`unit ${tag} of a window`);
   const deleted = tag >= deletedFlag && { forgottenAtMs: reader.varint() };
   const count = reader.varint();
@@ -299,7 +312,7 @@ export function readWindow(reader: ByteReader, changes: number = 0): Window | nu
     throw new DecodeError("a window that cannot be counted");
   const window = readWindow(reader, changes + 1);
   const previous = window && { previous: { window, untilMs: Math.min(reader.varint(), timeMsMax) } };
-  return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous, ...deleted };
+  return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous, ...deleted, ...firstUse };
 }
 
 export function isCountable(window: Pick<Window, "unit" | "count" | "anchorMs">): boolean {

@@ -37,6 +37,8 @@ export const kindAbsent = 0;
 export const kindNumber = 1;
 export const kindBig = 2;
 export const kindBytes = 3;
+/** See {@link DrainingCounters}. */
+export const isDraining = 4;
 /** See {@link CounterGrants}. */
 export const hasGrants = 8;
 export const hasExpiry = 16;
