@@ -4,6 +4,16 @@ export { Budget, OutOfSteps, tableWalkSteps } from "./budget.ts";
 export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes, unlessMalformed } from "./bytes.ts";
 export * as codec from "./codec.ts";
 export type { Codec } from "./codec.ts";
+export {
+  decisionHeaders,
+  type DecisionProblem,
+  decisionProblem,
+  decisionStatus,
+  rateLimitHeaders,
+  type ShownDecision,
+  type ShownLimit,
+  type Verdict,
+} from "./decision-headers.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export {
   engineDescriptions,

@@ -2,7 +2,7 @@
  * /v1/counters: reads, lists and changes counters. Each change maps to a Redis command, so a retry may use either
  * protocol.
  */
-import { dateMsMax, type Frozen, QuipuError } from "@quipu/core";
+import { dateMsMax, type Frozen, QuipuError, rateLimitHeaders } from "@quipu/core";
 import { exactText, prefixPattern } from "@quipu/protocol";
 import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
@@ -487,8 +487,8 @@ function counterAfter(
 }
 
 /**
- * Returns the reply to CL.THROTTLE, and sets the standard rate limit headers (draft-ietf-httpapi-ratelimit-headers-10),
- * so that a service can pass them on to its own clients.
+ * Returns the reply to CL.THROTTLE, and sets the standard rate limit headers, so that
+ * a service can pass them on to its own clients.
  */
 function answerThrottle(
   { subject, outcome, reply }: CounterChange,
@@ -500,8 +500,8 @@ function answerThrottle(
   const resetAfterSeconds = integerText(result.resetAfterSeconds) ?? "";
   const retryAfterSeconds = unlessMinusOne(result.retryAfterSeconds);
   const windowSeconds = roundedUp(BigInt(limit) * BigInt(periodSeconds), BigInt(count));
-  void reply.header("RateLimit-Policy", `"default";q=${fieldInteger(limit)};w=${fieldInteger(windowSeconds)}`);
-  void reply.header("RateLimit", `"default";r=${fieldInteger(remaining)};t=${fieldInteger(resetAfterSeconds)}`);
+  const policy = { name: "default", quota: BigInt(limit), remaining: BigInt(remaining), windowSeconds };
+  void reply.headers(rateLimitHeaders([{ ...policy, resetAfterSeconds: BigInt(resetAfterSeconds) }]));
   if (retryAfterSeconds !== null) void reply.header("Retry-After", retryAfterSeconds);
   const isLimited = integerText(result.isLimited) === "1";
   return { ...subject, isLimited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
@@ -509,14 +509,6 @@ function answerThrottle(
 
 function roundedUp(amount: bigint, unit: bigint): bigint {
   return (amount + unit - 1n) / unit;
-}
-
-/** The largest integer in a structured field (RFC 9651 §3.3.1). */
-const fieldIntegerMax = 999_999_999_999_999n;
-
-function fieldInteger(number: bigint | string): string {
-  const exact = BigInt(number);
-  return String(exact > fieldIntegerMax ? fieldIntegerMax : exact);
 }
 
 // Reads
