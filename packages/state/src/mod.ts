@@ -148,6 +148,7 @@ export {
   restoredAttempt,
 } from "./record/step-commands.ts";
 export type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
+export { isEscrowOperation, mayBeInEscrow } from "./transactions/needs.ts";
 export type { TransactionInProgress } from "./transactions/view.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
 export {

@@ -10,11 +10,14 @@
  * cross-shard command is in progress, and later commands wait for them.
  */
 import { NumberMap } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
 
 /** Used instead of a slot for a command on several slots, or on unknown ones. */
 export const slotMany = -1;
 /** Used instead of a slot for a command whose order does not matter, such as a local reply. */
 export const slotNone = -2;
+/** From this number on, a wait queue is that of a name instead of a slot. In it, even commands that commute keep their order. */
+export const firstOrderedQueue: number = slotCount;
 
 /** The kind of a command. `commuting` is a cross-shard command that may overtake others of the same kind. */
 type Kind = "single" | "crossShard" | "commuting";
@@ -105,8 +108,8 @@ export class CrossShardOrder {
    * Reserves the turn of a cross-shard command whose slots are not known yet. Later commands wait until the returned
    * function is called.
    */
-  crossLater(): (slots: readonly number[], begin: () => void) => void {
-    const parked: Parked = { slots: undefined, begin: () => undefined, kind: "crossShard" };
+  crossLater(commutes: boolean): (slots: readonly number[], begin: () => void) => void {
+    const parked: Parked = { slots: undefined, begin: () => undefined, kind: commutes ? "commuting" : "crossShard" };
     this.#parked.push(parked);
     return (slots, begin) => {
       parked.slots = slots;
@@ -169,7 +172,7 @@ export class CrossShardOrder {
         if (slotQueue.inProgress === 0) this.#queues.delete(slot);
         return;
       }
-      if (!mayJoin(slotQueue, first.kind)) return;
+      if (!mayJoin(slotQueue, slot < firstOrderedQueue ? first.kind : "crossShard")) return;
       slotQueue.queue.shift();
       slotQueue.inProgress += 1;
       slotQueue.kind = first.kind;

@@ -178,8 +178,8 @@ export class ReplyQueue implements Caller {
   }
 
   /** See {@link CrossShardOrder.crossLater}. */
-  crossLater(): (slots: readonly number[], begin: () => void) => void {
-    return this.#openCrossShard().crossLater();
+  crossLater(commutes: boolean): (slots: readonly number[], begin: () => void) => void {
+    return this.#openCrossShard().crossLater(commutes);
   }
 
   /** Called when the cross-shard command on these slots has its answer. */

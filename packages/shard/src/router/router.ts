@@ -23,6 +23,7 @@ import {
   type KeyName,
   type Operation,
   operationsOf,
+  outcomeBytes,
   type OutcomeValue,
   type ReadOperation,
   type SessionCommand,
@@ -45,10 +46,10 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
-import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
+import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { isSmallScript, type Settle } from "../transactions/shared-transactions.ts";
-import { commutes, holdsCheckedMax, slotsWithHolds } from "./command-order.ts";
+import { commutes, holdBytesCheckedMax, holdsCheckedMax, queuesOf, slotsWithHolds } from "./command-order.ts";
 import { slotMany, slotNone } from "./cross-shard-order.ts";
 import {
   type AskAgain,
@@ -242,13 +243,21 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     names: readonly KeyName[],
   ): void {
     if (names.length > holdsCheckedMax) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
-    const holds = names.flatMap((name) => {
+    const holds: KnownHold[] = [];
+    const unknown: KeyName[] = [];
+    let bytes = 0;
+    for (const name of names) {
       const handler = this.#handlerOf(name.database, keySlot(name.key));
-      return lastingHold(handler.machine?.read(askHold(name)), handler.stampNowMs()) ?? [];
-    });
-    if (holds.length < names.length)
-      return this.#askForHolds(replyQueue, replyQueue.take(tag, slotNone), command, reach, names);
+      const head = handler.machine?.read(askHold(name));
+      bytes += head === undefined ? 0 : outcomeBytes(head);
+      if (bytes > holdBytesCheckedMax) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
+      const hold = lastingHold(head, handler.stampNowMs());
+      if (hold === undefined) unknown.push(name);
+      else holds.push(hold);
+    }
     const slots = slotsWithHolds(reach.slots, holds);
+    if (unknown.length > 0)
+      return this.#askForHolds(replyQueue, replyQueue.take(tag, slotNone), command, slots, unknown);
     const slot = slotOf({ slots });
     // The map shows a split before the replica has divided its holds into parts.
     const isDivided = slots.some((each) => this.#presentMap().shardOf(each) !== reach.shards[0]);
@@ -267,19 +276,20 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     replyQueue: ReplyQueue,
     index: number,
     command: TransactionalCommand,
-    reach: Reach,
+    known: readonly number[],
     names: readonly KeyName[],
   ): void {
     const take = this.#parked.keep(command);
-    const cross = replyQueue.crossLater();
+    const cross = replyQueue.crossLater(commutes(command));
+    const ofHolds = queuesOf(command, []);
     const finish = (answers: readonly ShardAnswer[]): void => {
       const holds = answers.flatMap(({ shard, outcome }) =>
         outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#shards.handler(shard).stampNowMs()) ?? []),
       );
       if (holds.length === names.length) {
-        const slots = slotsWithHolds(reach.slots, holds);
+        const slots = slotsWithHolds(known, holds);
         const begin = (): void => this.#run(replyQueue, index, take(), slots);
-        return cross(slots, () => replyQueue.sendInTurn(index, begin));
+        return cross([...slots, ...ofHolds], () => replyQueue.sendInTurn(index, begin));
       }
       const copy = take();
       // If a shard does not answer, fail now, so that the caller's commands on its holds do not time out one after
@@ -569,7 +579,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
       hasBegun = true;
       run(take());
     };
-    replyQueue.cross(slots, () => replyQueue.sendInTurn(index, begin), commutes(command));
+    replyQueue.cross(queuesOf(command, slots), () => replyQueue.sendInTurn(index, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
     if (!hasBegun) take = this.#parked.keep(command);
   }
@@ -637,7 +647,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const index = replyQueue.take(tag, slotNone);
     // The shard may be split by the time that the command runs.
     this.#whenCrossing(replyQueue, index, command, slots, (own) =>
-      this.#askAgain(replyQueue, index)({ type: "write", command: own }, noSlots, settling(replyQueue, index, slots)),
+      this.#askAgain(replyQueue, index)({ type: "write", command: own }, noSlots, settling(replyQueue, index, queuesOf(own, slots))),
     );
   }
 
@@ -665,7 +675,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   #run(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, slots?: readonly number[]): void {
-    this.#transactions.run(command, settling(replyQueue, index, slots), replyQueue.user);
+    const settle = settling(replyQueue, index, slots && queuesOf(command, slots));
+    this.#transactions.run(command, settle, replyQueue.user, slots);
   }
 
   readonly #inOrder: Submit = (shard, caller, operation) => {

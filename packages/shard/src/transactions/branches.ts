@@ -1,5 +1,5 @@
 /** Divides a flat transaction into branches: one for each shard that has keys of it. */
-import { type BranchWork, type Condition, isRead, type Operation, type Watch } from "@quipu/state";
+import { type BranchWork, type Condition, isRead, mayBeInEscrow, type Operation, type Watch } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotsOf } from "./command-shares.ts";
 import type { FlatTransaction } from "./flat-transaction.ts";
@@ -28,6 +28,11 @@ interface OpenBranch {
     readonly operations: Operation[];
     readonly indexes: number[];
   };
+}
+
+/** Returns the branch with its holds in escrow, if its work allows that. Its shard must be at feature level 3. */
+export function inEscrow(branch: Branch): Branch {
+  return mayBeInEscrow(branch.work) ? { ...branch, work: { isInEscrow: true, ...branch.work } } : branch;
 }
 
 /**

@@ -42,6 +42,7 @@ import type { WriteGate } from "../requests/write-gate.ts";
 import { slotsOf } from "./command-shares.ts";
 import { Copier } from "./flat-transaction.ts";
 import { HoldParts } from "./hold-parts.ts";
+import { isHoldCommand } from "./hold-shares.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
 import { completeAbandoned, findInProgress, type ListedTransaction, listInProgress, Recovery } from "./recovery.ts";
 import { earlierReplyOr, isImpossible, Request, unknownReply } from "./request.ts";
@@ -60,9 +61,10 @@ export interface TransactionRunner {
    * The caller's later commands on the same keys have to wait for the answer. The primary shard reserves nothing before
    * the decision, so a later command could overtake this one.
    *
-   * `user` is the sender of the command, for the logs.
+   * `user` is the sender of the command, for the logs. `slots` are those of its keys and of the counters of its holds,
+   * if the caller knows them.
    */
-  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string): void;
+  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string, slots?: readonly number[]): void;
 }
 
 export interface CoordinatorOptions {
@@ -114,9 +116,12 @@ export class Coordinator implements TransactionRunner {
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
   }
 
-  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string): void {
+  run(...[command, settle, user, known]: Parameters<TransactionRunner["run"]>): void {
     if (command.type === "once" || !mayShare(command)) return this.#runAlone(command, settle, user);
-    const slots = operationsOf(command).flatMap(slotsOf);
+    const operations = operationsOf(command);
+    // A shard that does not answer must fail only the commands that need it.
+    if (known === undefined && operations.some(isHoldCommand)) return this.#runAlone(command, settle, user);
+    const slots = known ?? operations.flatMap(slotsOf);
     const shards = [...new Set(slots.map((slot) => this.#steps.shardOf(slot)))].sort((left, right) => left - right);
     this.#batches.add({ command: new Copier().copy(command), user, settle }, shards);
   }

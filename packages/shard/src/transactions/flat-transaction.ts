@@ -16,7 +16,7 @@ import {
 } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { type Probed, probesOf, sharesOf } from "./command-shares.ts";
-import { isHoldCommand } from "./hold-shares.ts";
+import { isHoldCommand, readsHoldsFirst } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { type AssumedRun, isSharedScript, shareScript } from "./script-shares.ts";
 
@@ -92,10 +92,9 @@ export function flatten(
   assume: (index: number) => Assumption = () => nothingAssumed,
 ): FlatTransaction {
   const isArray = command.type === "transaction";
-  // Outside a transaction, an MSETNX has conditions instead of probes. A command on a hold needs none either: the
-  // shards refuse it if the hold is not as assumed.
+  // Outside a transaction, an MSETNX has conditions instead of probes.
   const absent = isArray ? [] : absentKeysOf(command);
-  const isProbed = isArray || (absent.length === 0 && !isHoldCommand(command));
+  const isProbed = absent.length === 0 && !readsHoldsFirst(command);
   const { watches, conditions } = isArray ? command : { watches: [], conditions: absent };
   const operations: Operation[] = [];
   const replies: CommandPlan[] = [];

@@ -13,14 +13,17 @@ import {
   bytesOf,
   defaultLimits,
   holdFingerprint,
+  isEscrowOperation,
   itemsOf,
   type KeyName,
+  keyText,
   numberOf,
   type Operation,
   type OutcomeValue,
   type ReadOperation,
   type Shares,
   sharesOfHold,
+  type TransactionCommand,
 } from "@quipu/state";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
@@ -46,6 +49,18 @@ export interface KnownHold {
  */
 export function isHoldCommand(operation: Operation): operation is HoldCommand {
   return operation.type === "settle" || operation.type === "release" || operation.type === "extend";
+}
+
+/**
+ * True if the coordinator reads the holds of the command before it begins, instead of probing them. The shards refuse
+ * the whole command if one is not as it was read, so none may be changed twice.
+ */
+export function readsHoldsFirst(command: Operation | TransactionCommand): boolean {
+  if (command.type !== "transaction") return isHoldCommand(command);
+  const { atomicity, operations } = command;
+  if (atomicity !== "all" || !operations.some(isHoldCommand) || !operations.every(isEscrowOperation)) return false;
+  const names = operations.filter(({ type }) => type !== "add").map(({ database, key }) => keyText(database, key));
+  return new Set(names).size === names.length;
 }
 
 export function shareHold(operation: Variant<"hold">): Shares {

@@ -11,6 +11,7 @@ import {
   isWholeOrNothing,
   keysForStep,
   type Operation,
+  operationsOf,
   type Moment,
   type OutcomeValue,
   refusedAt,
@@ -19,14 +20,15 @@ import {
   type TransactionCommand,
   type TransactionId,
   type TransactionOnce,
+  version2Level,
 } from "@quipu/state";
 import { hasAssumptions, revise, type Revision, wrongAssumption } from "./assumptions.ts";
 import { type Amendment, Attempt, type AttemptResult, type AttemptFailure, type Votes } from "./attempt.ts";
-import { type Branch, branchesOf } from "./branches.ts";
+import { type Branch, branchesOf, inEscrow } from "./branches.ts";
 import { completeAbandoned, type AbandonedOptions } from "./recovery.ts";
 import { slotsOf } from "./command-shares.ts";
 import { type Assumption, Copier, flatten, type FlatTransaction, nothingAssumed } from "./flat-transaction.ts";
-import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
+import { askHold, isHoldCommand, lastingHold, readsHoldsFirst } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { hasChanges, type ScriptPass, type SharedScripts } from "./script-shares.ts";
 import type { Steps } from "./steps.ts";
@@ -71,6 +73,8 @@ export class Request {
   #revised: readonly Assumption[] | undefined;
   /** True if all shards vote, also on operations after one that fails, and the coordinator finds the refusal. */
   #isJoint = false;
+  /** True once a shard may have refused to put the holds in escrow. */
+  #isExclusive = false;
   readonly #hasScripts: boolean;
   /** Each amendment corrects at least one command. If there are more, the attempt gives its keys to others. */
   #amendmentsLeft = 0;
@@ -167,16 +171,17 @@ export class Request {
 
   async #try(): Promise<AttemptResult> {
     const { limits, steps, tidying, clock, random, nextId } = this.#options;
-    if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
-      const head = await this.#headOf(this.#command);
-      if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
-      this.#revised = [{ probed: [head], withheld: [] }];
+    if (readsHoldsFirst(this.#command)) {
+      this.#revised = await this.#readHolds();
+      if (this.#revised === undefined || this.#isAnswered) return { type: "again", because: "loss" };
     }
     const flat = this.#flattenAgain(false);
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
     // With two phases, the primary shard would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
-    const branches = branchesOf(isJoint ? { ...flat, atomicity: "each" } : flat, steps.map);
+    const branches = branchesOf(isJoint ? { ...flat, atomicity: "each" } : flat, steps.map).map((branch) =>
+      this.#isExclusive || steps.featureLevel([branch.slot]) < version2Level ? branch : inEscrow(branch),
+    );
     const beganMs = clock.monotonicMs();
     const attemptMs = this.#attemptMs;
     const nowMs = steps.stampNowMs(branches.map(({ slot }) => slot));
@@ -207,14 +212,27 @@ export class Request {
   }
 
   /**
-   * Reads the head of a hold. The first attempt saves a round by using the local replica, if it knows the hold. If a
-   * split has divided the hold since, or it has expired, its shard refuses that attempt.
+   * Reads the heads of the holds, and returns the assumption of each command; undefined if a shard does not answer. The
+   * first attempt saves a round by using the local replicas, if they know the holds. If a split has divided a hold
+   * since, or it has expired, its shard refuses that attempt.
    */
-  async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
+  async #readHolds(): Promise<readonly Assumption[] | undefined> {
     const { steps } = this.#options;
-    const slot = keySlot(command.key);
-    const known = this.#attempt === undefined ? steps.handlerOf(slot).machine?.read(askHold(command)) : undefined;
-    return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(askHold(command)) : known;
+    const operations = operationsOf(this.#command);
+    const heads = new Map<Operation, OutcomeValue | undefined>();
+    const unknown = operations.filter(isHoldCommand).filter((command) => {
+      const handler = steps.handlerOf(keySlot(command.key));
+      const head = this.#attempt === undefined ? handler.machine?.read(askHold(command)) : undefined;
+      heads.set(command, head);
+      return lastingHold(head, handler.stampNowMs()) === undefined;
+    });
+    const asked = unknown.length === 0 ? [] : await steps.askEach(unknown.map(askHold));
+    if (asked.some((head) => head === undefined || head.type === "error")) return undefined;
+    unknown.forEach((command, at) => heads.set(command, asked[at]));
+    return operations.map((operation) => {
+      const head = heads.get(operation);
+      return head === undefined ? nothingAssumed : { probed: [head], withheld: [] };
+    });
   }
 
   /** Builds the operations for the next vote, from the findings of the last one and the present shards. */
@@ -306,7 +324,10 @@ export class Request {
         return await this.#refuse(changed);
       case "refused": {
         // Since the coordinator read the hold, it was created or has expired, or a transaction has reserved its counters.
-        if (attemptFailure.code === "ABORTED") return false;
+        if (attemptFailure.code === "ABORTED") {
+          this.#isExclusive = true;
+          return false;
+        }
         if (!this.#isJoint && this.#mayHideOther(attemptFailure)) {
           this.#isJoint = true;
           return false;
@@ -343,10 +364,11 @@ export class Request {
    * another error of the same command first.
    */
   #mayHideOther({ index, code }: Extract<AttemptFailure, { readonly type: "refused" }>): boolean {
-    const plan = this.#flat.replies[this.#commandAt(index)];
+    const at = this.#commandAt(index);
+    const plan = this.#flat.replies[at];
     if (plan === undefined || index < 0 || code === "WRONG_TYPE") return false;
     if (code === "OVERLOADED") return this.#isAtLimit && isWholeOrNothing(plan);
-    return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
+    return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#flat.commands[at]?.operation.type !== "release";
   }
 
   /**

@@ -3,12 +3,13 @@
  *
  * - Scripts collect while the batch before them runs. A script keeps its keys for four rounds, so a key that many
  *   clients share would otherwise take only one script in that time.
- * - Transactions that only add collect until the end of the turn, and then share their steps.
+ * - Transactions that only add, and commands on holds, collect until the end of the turn, and then share their steps.
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import {
   type Command,
-  firstFieldDatabase,
+  eachKey,
+  isEscrowOperation,
   type Operation,
   operationsOf,
   type OutcomeValue,
@@ -21,7 +22,7 @@ import { isImpossible } from "./request.ts";
 export type Settle = (result: OutcomeValue | QuipuError) => void;
 
 interface Call {
-  /** A script, those of a pipeline, or a transaction that only adds. */
+  /** A script, those of a pipeline, a command on a hold, or a transaction that only adds and holds. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
   readonly settle: Settle;
@@ -39,26 +40,28 @@ export function isSmallScript(command: Command): boolean {
   return keys.length <= 16 && [...keys, ...args].reduce((sum, { length }) => sum + 16 + length, 0) <= 4_096;
 }
 
-/** True for a few additions to short keys. */
+/** The most keys that additions and commands on holds may name to be worth sharing. */
+const smallKeysMax = 16;
+
+/** True for a few additions and commands on holds, with short keys. */
 function areAdditions(operations: readonly Operation[]): boolean {
-  return (
-    operations.length <= 8 &&
-    operations.every((each) => each.type === "add" && each.database < firstFieldDatabase && each.key.length <= 512)
-  );
+  if (operations.length > 8 || !operations.every(isEscrowOperation)) return false;
+  const keys: Uint8Array[] = [];
+  for (const operation of operations) eachKey(operation, (_, key) => void keys.push(key));
+  return keys.length <= smallKeysMax && keys.every(({ length }) => length <= 512);
 }
 
 /**
- * True for a small script, for the transaction that the router makes of several (`shared-pipeline.ts`), and for a small
- * transaction that only adds.
+ * True for a small script, for the transaction that the router makes of several (`shared-pipeline.ts`), for a small
+ * command on a hold, and for a small transaction that has only those and additions.
  */
 export function mayShare(command: Operation | TransactionCommand): boolean {
-  if (command.type !== "transaction") return isSmallScript(command);
+  if (command.type !== "transaction") return isSmallScript(command) || areAdditions([command]);
   const { atomicity, watches, conditions, operations, protocol } = command;
   if (watches.length + conditions.length > 0 || operations.length < 2 || protocol !== undefined) return false;
-  return (
-    areAdditions(operations) ||
-    (atomicity === "all" && operations.length <= scriptsMax && operations.every(isSmallScript))
-  );
+  // In a MULTI, a command on a hold needs its keys exclusively.
+  if (areAdditions(operations)) return atomicity === "all" || operations.every(({ type }) => type === "add");
+  return atomicity === "all" && operations.length <= scriptsMax && operations.every(isSmallScript);
 }
 
 export class SharedTransactions {
@@ -77,9 +80,7 @@ export class SharedTransactions {
 
   /** Runs a command, which must own its bytes. It shares a batch only with those of its kind that need the same `shards`. */
   add(call: Call, shards: readonly number[]): void {
-    const kind =
-      call.command.type === "transaction" ? `${call.command.atomicity} ${call.command.operations[0]?.type}` : "script";
-    const name = `${kind} ${shards.join()} ${call.user ?? ""}`;
+    const name = `${atomicityOf(call.command)} ${kindOf(call.command)} ${shards.join()} ${call.user ?? ""}`;
     const next = this.#next.get(name);
     if (next === undefined) return this.#begin(name, [call]);
     next.push(call);
@@ -95,9 +96,9 @@ export class SharedTransactions {
       if (this.#next.get(name) === next) this.#begin(name, next);
     };
     const operations = calls.flatMap(({ command }) => operationsOf(command));
-    const cancel = operations[0]?.type === "add" ? undefined : this.#clock.setTimer(waitMsMax, goOn);
+    const cancel = kindOf(first.command) === "script" ? this.#clock.setTimer(waitMsMax, goOn) : undefined;
     if (cancel === undefined) this.#clock.endOfTurn(goOn);
-    const atomicity = first.command.type === "transaction" ? first.command.atomicity : "each";
+    const atomicity = atomicityOf(first.command);
     const batch = { type: "transaction", atomicity, watches: [], conditions: [], operations } as const;
     const settle: Settle = (result) => {
       cancel?.();
@@ -128,6 +129,16 @@ export class SharedTransactions {
     if (own === undefined || (own.type === "error" && budgetCodes.includes(own.code))) this.#run(command, settle, user);
     else settle(own);
   }
+}
+
+function kindOf(command: Call["command"]): "script" | "add" | "hold" {
+  const operations = operationsOf(command);
+  if (operations[0]?.type === "runScript") return "script";
+  return operations.every(({ type }) => type === "add") ? "add" : "hold";
+}
+
+function atomicityOf(command: Call["command"]): TransactionCommand["atomicity"] {
+  return command.type === "transaction" ? command.atomicity : command.type === "runScript" ? "each" : "all";
 }
 
 function countOf(command: Call["command"]): number {

@@ -20,10 +20,11 @@ import {
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
-import { firstValueOf } from "../access/first-value.ts";
+import { firstValueOf, valueOfNew } from "../access/first-value.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
+import type { Phase } from "./commands.ts";
 import { endedWindowMs, goneCounter } from "./known-hold.ts";
 
 /** What a settlement does to one counter. `delta` is the addition in its current window. */
@@ -44,6 +45,7 @@ export interface SettledHold {
   readonly isOpen: boolean;
   readonly isPart: boolean;
   readonly openedAtMs: number;
+  readonly phase: Phase;
 }
 
 /** What a hold has of a counter, and the live counter of its oldest portion or -1. */
@@ -98,6 +100,10 @@ export function planBooking(
   const amount = { database, key, delta };
   const conflict = refusalOfIntent(state, amount);
   if (isGone && delta === 0 && conflict === null) return { key, delta, counter, next: value, spent, past, unbooked };
+  if (hold.phase === "decided") {
+    const next = counter < 0 ? valueOfNew(state, amount) : afterSteps(value, delta, 1);
+    return { key, delta, counter, next, spent, past, unbooked };
+  }
   // A part of the amount may be too little for a new counter, which must not be outside its bounds.
   const isPromised = own !== undefined && hold.isOpen && excess === unbooked && (counter >= 0 || delta === 0);
   // The counters that a hold has named can be created also by a user that has reached its limits.

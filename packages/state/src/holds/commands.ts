@@ -12,6 +12,12 @@ import { beginsWith } from "@quipu/tables/common/store-key";
 import { amountFields, type FoundHold, indexesCodec, spreadCodec } from "@quipu/tables/holds/hold";
 import type { MayBeInBatch, MayHaveExpired } from "./known-hold.ts";
 
+/**
+ * What to do of a command on an open hold. A transaction in escrow does it in two halves: "check" changes nothing, and
+ * returns an error unless the command is sure to succeed later; "decided" applies it, and refuses nothing.
+ */
+export type Phase = "whole" | "check" | "decided";
+
 export const expiryFields: codec.Fields<MayHaveExpired> = { hasExpired: codec.optional(codec.constant<true>(true)) };
 
 export interface LimitedToWritable {

@@ -17,7 +17,7 @@ import { refusalOfAdd } from "../access/apply-run.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { afterSteps } from "../common/fold.ts";
 import { isSmaller, minus, refusalOfSign, withPortions } from "./booking.ts";
-import type { Settle } from "./commands.ts";
+import type { Phase, Settle } from "./commands.ts";
 import { endedWindowMs, goneCounter, idOf } from "./known-hold.ts";
 import { refusalOfWindows, reserve } from "./open-hold.ts";
 
@@ -37,6 +37,7 @@ export function growHold(
   content: HoldContent,
   wanted: readonly Amount[],
   outcomeOf: (amounts: readonly HeldAmount[]) => OutcomeValue,
+  phase: Phase,
 ): OutcomeValue {
   const [{ counters, holds }, { database }, held] = [state, operation, content.amounts];
   const growths = new Map<HeldAmount, Amount>();
@@ -47,16 +48,16 @@ export function growHold(
     if (opposite !== undefined) return opposite;
     if (!isSmaller(totalOf(own), total.delta)) continue;
     const growth = { key, delta: minus(total.delta, totalOf(own)) };
-    const refusal = refusalOfGrowth(state, operation, hold, own, growth);
+    const refusal = phase === "decided" ? undefined : refusalOfGrowth(state, operation, hold, own, growth);
     if (refusal !== undefined) return refusal;
     growths.set(own, growth);
   }
   const missing = [...growths.values()].filter(({ key }) => counters.find(database, key) < 0);
   const newBytes = missing.reduce((sum, { key }) => sum + key.length, growths.size * portionBytes);
-  if (!state.shardHasRoom(missing.length, newBytes)) return failure("OVERLOADED");
+  if (phase !== "decided" && !state.shardHasRoom(missing.length, newBytes)) return failure("OVERLOADED");
   // Its size does not depend on the amounts.
   if (!state.context.takesOutcome(outcomeOf(held))) return failure("VALUE_TOO_LARGE");
-  if (growths.size === 0) return outcomeOf(held);
+  if (growths.size === 0 || phase === "check") return outcomeOf(held);
   holds.giveBack(hold.id, held);
   const amounts = held.map((own) => {
     const growth = growths.get(own);

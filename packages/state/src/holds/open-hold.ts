@@ -43,13 +43,34 @@ interface FoundAmount extends Amount {
 }
 
 export function openHold(state: State, operation: Hold): OutcomeValue {
-  const { database, key: name, owner } = operation;
+  const admitted = admit(state, operation);
+  return "type" in admitted ? admitted : add(state, operation, admitted);
+}
+
+/** True if the hold is new, and all that it asks for fits. Changes nothing. */
+export function isAdmittedInFull(state: State, operation: Hold): boolean {
+  const admitted = admit(state, operation);
+  return !("type" in admitted) && admitted.every(({ delta }, at) => delta === operation.amounts[at]?.delta);
+}
+
+/** Opens a hold that was admitted in full when its transaction was prepared. It lasts from now. */
+export function openDecidedHold(state: State, operation: Hold): OutcomeValue {
+  const { database, key: name } = operation;
+  // A split may have given an older hold a part of this name.
+  state.holds.drop(database, name);
+  const amounts = operation.amounts.map(({ key, delta }) => ({ key, delta, found: state.counters.find(database, key) }));
+  const lifetimeMs = Math.min(operation.lifetimeMs, Number.MAX_SAFE_INTEGER - state.clockMs);
+  return add(state, operation, amounts, lifetimeMs);
+}
+
+/** Returns the amounts of a new hold, or else the reply: an error, or that of a repeated request. */
+function admit(state: State, operation: Hold): readonly FoundAmount[] | OutcomeValue {
+  const { key: name, owner } = operation;
   const { holds, counters, limits } = state;
   const end = endIn(operation.lifetimeMs, state);
   if (!isValid(state, operation) || !Number.isSafeInteger(end.clockMs)) return failure("INVALID_ARGUMENT");
-  const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
   const known = findWhole(state, operation) ?? findHold(state, operation);
-  if (known?.state === holdOpen) return answerAgain(state, known.id, operation, fingerprint);
+  if (known?.state === holdOpen) return answerAgain(state, known.id, operation, fingerprintOf(operation));
   if (known !== undefined) return endedHold(name, known);
 
   const amounts: FoundAmount[] = [];
@@ -67,16 +88,30 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   }
   const isFull = holds.size >= limits.holdsMax || (state.context.exhausted & resourcesOfHold) !== 0;
   if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
-  const outcome = outcomeOf(amounts);
-  if (!state.context.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
+  return state.context.takesOutcome(outcomeOf(amounts)) ? amounts : failure("VALUE_TOO_LARGE");
+}
+
+function add(
+  state: State,
+  operation: Hold,
+  amounts: readonly FoundAmount[],
+  lifetimeMs: number = operation.lifetimeMs,
+): OutcomeValue {
+  const { database, key: name, owner } = operation;
+  const end = endIn(lifetimeMs, state);
+  const fingerprint = fingerprintOf(operation);
   const ids = amounts.map(({ key, found }) => (found < 0 ? openWindow(state, database, key) : found));
   const held = amounts.map((amount, at) => marked(state, amount, ids[at] as number));
   const { spread } = operation;
   const user = ownerPrefix(operation.user);
   // By the clock, like its end. Otherwise it would soon look as old as the last stop, and be swept away as abandoned.
   const openedAtMs = state.context.doubtedMs || state.logTimeMs;
-  holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs, end, fingerprint }, ids);
-  return outcome;
+  state.holds.add(database, name, { owner, user, amounts: held, spread, openedAtMs, end, fingerprint }, ids);
+  return outcomeOf(amounts);
+}
+
+function fingerprintOf(operation: Hold): SharedRequest {
+  return operation.spread?.request ?? holdFingerprint(operation);
 }
 
 /** Returns the counter's entry id and the amount that can be held, or an error. */

@@ -33,7 +33,7 @@ import type { FoundCounters } from "@quipu/tables/holds/hold-store";
 import type { State } from "@quipu/tables/state";
 import { endDueGrants, valueForRead } from "../access/grant-ends.ts";
 import { afterBooking, book, type Booking, planBooking, type SettledHold } from "./booking.ts";
-import { mayChangeAll, type Settle } from "./commands.ts";
+import { mayChangeAll, type Phase, type Settle } from "./commands.ts";
 import { growHold } from "./grow-hold.ts";
 import {
   endedHold,
@@ -55,7 +55,7 @@ interface Settlement extends SettledHold {
 
 const [settledWord, lateWord, openWord] = [textOutcome("SETTLED"), textOutcome("LATE"), textOutcome("OPEN")];
 
-export function settleHold(state: State, operation: Settle): OutcomeValue {
+export function settleHold(state: State, operation: Settle, phase: Phase = "whole"): OutcomeValue {
   const { key: name, amounts, step } = operation;
   if (amounts !== null && (amounts.length > state.limits.holdCountersMax || !areDistinct(amounts)))
     return failure("INVALID_ARGUMENT");
@@ -68,18 +68,18 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
   if (!isAsAssumed(hold, content.spread, operation)) return spreadHold(name);
   const wanted = amounts ?? totalsOf(content.amounts);
-  if (step === undefined) return settle(state, operation, hold, content, wanted);
+  if (step === undefined && phase !== "check") return settle(state, operation, hold, content, wanted, phase);
   // A hold has nowhere to note what it has booked of other counters.
   const unheld = operation.unheld ?? wanted.find(({ key }) => indexOf(content.amounts, key) < 0)?.key;
   if (unheld !== undefined)
     return failure("INVALID_ARGUMENT", { type: "unheldCounter", id: idOf(name), key: refusedName(unheld) });
-  if (step === "part") return settle(state, operation, hold, content, wanted);
+  if (step !== "grow") return settle(state, operation, hold, content, wanted, phase);
   const inOrder = inOrderOfShares(name, content.amounts, wanted);
   const totals = (grown: readonly HeldAmount[]): OutcomeValue => {
     const values = wanted.map(({ key }) => integer(totalOf(grown[indexOf(grown, key)] as HeldAmount)));
     return array([openWord, ...withIndexes(values, operation.indexes)]);
   };
-  return growHold(state, operation, hold, content, inOrder, totals);
+  return growHold(state, operation, hold, content, inOrder, totals, phase);
 }
 
 function totalsOf(held: readonly HeldAmount[]): readonly Amount[] {
@@ -97,6 +97,7 @@ function settle(
   hold: FoundHold,
   content: HoldContent,
   wanted: readonly Amount[],
+  phase: Phase,
 ): OutcomeValue {
   const { database, key: name, indexes } = operation;
   const [{ holds }, { id, state: before, openedAtMs }, held] = [state, hold, content.amounts];
@@ -108,7 +109,7 @@ function settle(
   if (before === holdOpen) holds.giveBack(id, held, found);
   else if (state.hasOverdue) endGrantsOf(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";
-  const settlement = { database, name, isOpen, isPart: operation.step === "part", held, found, openedAtMs };
+  const settlement = { database, name, isOpen, isPart: operation.step === "part", held, found, openedAtMs, phase };
   let bookings = plan(state, wanted, settlement);
   if (!Array.isArray(bookings) && wanted.length > 1)
     bookings = plan(state, inOrderOfShares(name, held, wanted), settlement);
@@ -117,6 +118,11 @@ function settle(
   if (!Array.isArray(bookings) || !state.context.takesOutcome(outcome)) {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
+  }
+  if (phase === "check") {
+    holds.take(id, held);
+    // What is left out now might be booked later, without room.
+    return bookings.some(({ unbooked }) => unbooked !== 0) ? failure("ABORTED") : outcome;
   }
   for (const booking of bookings) book(state, database, booking);
   if (settlement.isPart) {
@@ -177,7 +183,7 @@ function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: reado
 /** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
 export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
   const settlement = { database, name: amount.key, isOpen: false, isPart: false, held: [], found: [], openedAtMs: 0 };
-  const bookings = plan(state, [amount], settlement);
+  const bookings = plan(state, [amount], { ...settlement, phase: "whole" });
   if (!Array.isArray(bookings)) return bookings as OutcomeValue;
   const booking = bookings[0] as Booking;
   book(state, database, booking);
@@ -234,7 +240,8 @@ function plan(state: State, amounts: readonly Amount[], hold: Settlement): Booki
     newKeys++;
     newBytes += booking.key.length;
   }
-  return state.shardHasRoom(newKeys, newBytes) ? (planned as Booking[]) : failure("OVERLOADED");
+  const hasRoom = hold.phase === "decided" || state.shardHasRoom(newKeys, newBytes);
+  return hasRoom ? (planned as Booking[]) : failure("OVERLOADED");
 }
 
 function lacksRoom(planned: Booking | OutcomeValue | undefined): boolean {

@@ -37,6 +37,11 @@ export function lookUpFor(state: State, lookups: Lookups, command: Command): voi
       const kept = typeof decision === "object" ? decision.once : state.branches.get(transaction)?.head.once;
       if (kept !== null && kept !== undefined) once(transaction.primarySlot, kept.id);
     }
+    // The end of a part looks for an older one of its name.
+    const finished = command.type === "finish" ? state.branches.get(command.transaction) : undefined;
+    for (const { reservations } of finished?.slots ?? [])
+      for (const { mode, database, key } of reservations)
+        if (mode === "hold") state.holds.closed.lookUp(lookups, database, key);
   }
   for (const each of operationsOf(command)) {
     if (!namesHold(each)) continue;

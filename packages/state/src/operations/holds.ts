@@ -38,6 +38,7 @@ import {
   expiryFields,
   holdFields,
   mayChangeAll,
+  type Phase,
   type Settle,
   settleFields,
   writableFields,
@@ -124,13 +125,7 @@ const book = define("book", { ...keyFields, delta: codec.int64 }).writes({
   apply: (state, operation) => bookAmount(state, operation.database, operation),
 });
 
-/**
- * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
- * late. integer, the number of counters that got something back | error.
- *
- * `key` is the id of the hold.
- */
-const release = define("release", {
+const releaseFields = {
   ...keyFields,
   /** The counters of the hold, if a cross-shard transaction must put intents on them. */
   counters: codec.optional(bytesList),
@@ -138,7 +133,15 @@ const release = define("release", {
   parts: codec.varint,
   ...expiryFields,
   ...writableFields,
-}).writes({
+};
+
+/**
+ * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
+ * late. integer, the number of counters that got something back | error.
+ *
+ * `key` is the id of the hold.
+ */
+const release = define("release", releaseFields).writes({
   opcode: 42,
   level: 1,
   stepsMax: holdStepsMax,
@@ -150,25 +153,28 @@ const release = define("release", {
   },
   impliedKeys: takeHeldCounters,
   growsOnly: () => true,
-  apply(state, operation) {
-    const { key } = operation;
-    const { holds } = state;
-    const found = findHold(state, operation);
-    if (found === undefined) return unknownHold(key);
-    const isOpen = found.state === holdOpen;
-    if (!isOpen && found.state !== holdExpired) return endedHold(key, found);
-    spendOnHold(state, found);
-    if (!mayChangeAll(found, operation)) return forbiddenHold(key);
-    const content = found.content();
-    if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
-    if (!isAsAssumed(found, content.spread, operation)) return spreadHold(key);
-    const count = isOpen ? giveBackAll(state, found.id, content.amounts) : 0;
-    holds.finish(operation, found, holdReleased, state.clockMs);
-    return integer(count);
-  },
+  apply: releaseHold,
 });
 
-type Release = OperationOf<typeof release>;
+type Release = { readonly type: "release" } & codec.ValueOf<typeof releaseFields>;
+
+export function releaseHold(state: State, operation: Release, phase: Phase = "whole"): OutcomeValue {
+  const { key } = operation;
+  const { holds } = state;
+  const found = findHold(state, operation);
+  if (found === undefined) return unknownHold(key);
+  const isOpen = found.state === holdOpen;
+  if (!isOpen && found.state !== holdExpired) return endedHold(key, found);
+  spendOnHold(state, found);
+  if (!mayChangeAll(found, operation)) return forbiddenHold(key);
+  const content = found.content();
+  if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
+  if (!isAsAssumed(found, content.spread, operation)) return spreadHold(key);
+  if (phase === "check") return ok;
+  const count = isOpen ? giveBackAll(state, found.id, content.amounts) : 0;
+  holds.finish(operation, found, holdReleased, state.clockMs);
+  return integer(count);
+}
 
 /** Returns the number of counters that still exist, and so get something back. Throws OutOfSteps. */
 function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): number {

@@ -5,7 +5,7 @@
 import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
+import { featureLevelMax, firstFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
 import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
 import type { Database } from "@quipu/tables/common/keys";
 import { termForgetsRefusals } from "@quipu/tables/common/once-terms";
@@ -26,7 +26,8 @@ import { UserMarks } from "./record-users.ts";
 
 /** The feature level that a reader of the command needs. */
 export function featureLevelOf(command: Command): number {
-  return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), firstFeatureLevel);
+  const own = "work" in command && command.work.isInEscrow === true ? version2Level : firstFeatureLevel;
+  return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), own);
 }
 
 /**

@@ -59,6 +59,8 @@ export interface BranchWork {
    * done, as in MULTI.
    */
   readonly atomicity: "all" | "each";
+  /** With "all", from feature level 3: its holds share their counters with other transactions (`escrow.ts`). */
+  readonly isInEscrow?: true | undefined;
 }
 
 /**
@@ -71,7 +73,7 @@ export const restoredAttempt: number = 2 ** 20;
 export const operationsCodec = listOf(operationCodec);
 
 /** The watches, conditions and operations that are applied together, at one position. */
-export const togetherFields: codec.Fields<Omit<BranchWork, "indexes">> = {
+export const togetherFields: codec.Fields<Omit<BranchWork, "indexes" | "isInEscrow">> = {
   watches: listOf(codec.struct<Watch>({ ...keyFields, version: positionCodec })),
   atomicity: codec.oneOf(["each", "all"]),
   conditions: listOf(conditionCodec),
@@ -80,17 +82,21 @@ export const togetherFields: codec.Fields<Omit<BranchWork, "indexes">> = {
 
 export const togetherCodec = codec.struct(togetherFields);
 
+const branchCodec = codec.struct({ ...togetherFields, atomicity: codec.oneOf(["each", "all", "escrow"]) });
+
 /** The indexes follow the operations, without a count of their own. */
 const workCodec: Codec<BranchWork> = {
   bytesMin: togetherCodec.bytesMin,
   write(writer, work) {
     invariant(work.indexes.length === work.operations.length, `${work.indexes.length} indexes of operations`);
-    togetherCodec.write(writer, work);
+    branchCodec.write(writer, work.isInEscrow === true ? { ...work, atomicity: "escrow" } : work);
     for (const index of work.indexes) writer.varint(index);
   },
   read(reader) {
-    const { watches, conditions, atomicity, operations } = togetherCodec.read(reader);
-    return { watches, conditions, atomicity, operations, indexes: operations.map(() => reader.varint()) };
+    const { watches, conditions, atomicity, operations } = branchCodec.read(reader);
+    const indexes = operations.map(() => reader.varint());
+    if (atomicity !== "escrow") return { watches, conditions, atomicity, operations, indexes };
+    return { watches, conditions, atomicity: "all", operations, indexes, isInEscrow: true };
   },
 };
 

@@ -39,7 +39,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
 function isHoldInTransaction({ branches, holds }: State, leaving: SlotSet): boolean {
   for (const { slots } of branches.all()) {
     for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
-      const id = mode === "write" ? holds.find(database, key) : -1;
+      const id = mode === "write" || mode === "hold" ? holds.find(database, key) : -1;
       if (id >= 0 && isChangedBySplit(holds, leaving, id)) return true;
     }
   }

@@ -46,7 +46,7 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
 
 /** Returns the needs that the reservations of the branch do not cover. That of an addition covers only one. */
 function notReserved({ slots }: Branch, needs: readonly Need[]): readonly Need[] {
-  const textOf = ({ database, key, mode, delta }: Need): string =>
+  const textOf = ({ database, key, mode, delta }: Omit<Need, "mode"> & { readonly mode: string }): string =>
     `${mode} ${mode === "add" ? delta : ""} ${keyText(database, key)}`;
   const reserved = new Map<string, number>();
   for (const text of slots.flatMap(({ reservations }) => reservations.map(textOf)))

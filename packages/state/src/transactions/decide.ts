@@ -24,7 +24,7 @@ export function applyDecide(state: State, step: DecideCommand): StepAnswer | Sta
   if (reply !== null) return reply;
   const needs = needsOfWork(work);
   if (needs === undefined) return { type: "failed", code: "INVALID_ARGUMENT" };
-  const stall = stallOf(state, { keys: needs, everything: false });
+  const stall = stallOf(state, { keys: needs, everything: false, operations: work.operations });
   if (stall?.lets(step) === true) return stall;
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
   const answer = stall === undefined ? commit(state, step, needs) : ({ type: "die" } as const);

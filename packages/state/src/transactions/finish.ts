@@ -1,21 +1,21 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
-import { type Int64, int64Saturate } from "@quipu/core";
+import type { Int64 } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch, EntryChange, Reservation } from "@quipu/tables/transactions/branch";
-import { firstValueOf } from "../access/first-value.ts";
+import { valueOfNew } from "../access/first-value.ts";
 import { redoEntries } from "../access/key-changes.ts";
 import { presentLock } from "../access/present-lock.ts";
 import { createCounter } from "../access/windows.ts";
 import { afterSteps } from "../common/fold.ts";
 import { endHoldIfDue } from "../holds/known-hold.ts";
 import type { CompleteCommand, FinishCommand, ForgetCommand } from "../record/step-commands.ts";
+import { applyFromEscrow } from "./escrow.ts";
 import { answerAgain } from "./prepare.ts";
 import { storeReply } from "./replies.ts";
 
@@ -88,14 +88,14 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
   }
   // Holds refer to counters, so they are removed before the counters change, and restored afterwards.
   for (const { database, key } of holds) state.holds.drop(database, key);
-  for (const slot of branch.slots) {
-    for (const reservation of slot.reservations) {
-      state.index++;
-      const outcome = become(state, reservation);
-      if (outcome !== undefined && reservation.mode === "add") {
-        state.branches.addOutcome(slot, { index: reservation.index, outcome });
-      }
-    }
+  const placed = branch.slots.flatMap((slot) => slot.reservations.map((reservation) => ({ slot, reservation })));
+  // A hold may have counters in other slots, whose values must follow the order of the operations.
+  if (reservations.some(({ mode }) => mode === "hold"))
+    placed.sort((left, right) => indexOf(left.reservation) - indexOf(right.reservation));
+  for (const { slot, reservation } of placed) {
+    state.index++;
+    const outcome = become(state, reservation);
+    if (outcome !== undefined) state.branches.addOutcome(slot, { index: indexOf(reservation), outcome });
   }
   for (const { database, key, hold } of holds) state.holds.putImage(database, key, hold);
   const publications = branch.slots
@@ -104,7 +104,11 @@ function applyReservations(state: State, branch: Branch, reservations: readonly 
   for (const each of publications) state.context.publications.push({ ...each, index: state.index });
 }
 
-/** Applies a reservation. Returns the outcome of an addition. */
+function indexOf(reservation: Reservation): number {
+  return reservation.mode === "add" || reservation.mode === "hold" ? reservation.index : -1;
+}
+
+/** Applies a reservation. Returns the outcome of an addition, or of an operation in escrow. */
 function become(state: State, reservation: Reservation): OutcomeValue | undefined {
   const { counters } = state;
   const { database, key } = reservation;
@@ -115,21 +119,13 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     // Only additions were applied since the reservation, and they left room for this one.
     const value = present
       ? afterSteps(counters.value(id) as Int64, reservation.delta, 1)
-      : valueOfNew(state, id, reservation);
+      : valueOfNew(state, reservation);
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
   }
+  if (reservation.mode === "hold") return applyFromEscrow(state, reservation.operation);
   if (reservation.mode === "write") redoEntries(state, ownEntries(state, reservation.entries));
   return undefined;
-}
-
-/** Returns the value after the addition that creates a counter. A floor that came after the reservation gives way to it. */
-function valueOfNew(state: State, id: number, addition: KeyName & { readonly delta: Int64 }): Int64 {
-  const first = firstValueOf(state, addition);
-  if (first === 0) return addition.delta;
-  const sum = int64Saturate(BigInt(first) + BigInt(addition.delta));
-  const maximum = state.counters.bound(id, maximumEnd);
-  return maximum !== null && sum > maximum ? maximum : sum;
 }
 
 /** A machine with one slot lacks the keys of the others, so their changes would leave it with parts of large sets. */

@@ -1,5 +1,6 @@
 /** Finds the keys that a command needs, and in which modes. They decide if it runs, waits or starts again. */
 import { ByteReader, type Int64 } from "@quipu/core";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import { type Database, type KeyName, keyText } from "@quipu/tables/common/keys";
 import type { CommandId } from "@quipu/tables/common/resumed";
@@ -19,18 +20,27 @@ import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import type { BranchWork } from "../record/step-commands.ts";
 
+export interface CommandNeeds extends Needs {
+  /** What a settlement takes of its counters depends on its hold, so `keys` cannot say that. */
+  readonly operations?: readonly Operation[];
+}
+
 /**
  * The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a
  * transaction.
  */
-export function needsOf(command: Command): Needs {
+export function needsOf(command: Command): CommandNeeds {
   const inner = command.type === "once" ? command.command : command;
   const keys: Need[] = [];
   if (inner.type === "transaction") {
     for (const { database, key } of [...inner.watches, ...inner.conditions]) keys.push({ database, key, mode: "read" });
   }
+  return needsOfOperations(operationsOf(inner), keys);
+}
+
+function needsOfOperations(operations: readonly Operation[], keys: Need[] = []): CommandNeeds {
   let everything = false;
-  for (const operation of operationsOf(inner)) {
+  for (const operation of operations) {
     const mode = modeOf(operation);
     const delta = deltaOf(operation);
     const take = (database: Database, key: Uint8Array, own: IntentMode = mode): void =>
@@ -39,7 +49,7 @@ export function needsOf(command: Command): Needs {
     const isLoad = operation.type === "loadScript" && operation.script !== null;
     if (!eachKey(operation, take) && mode !== "read" && !isLoad) everything = true;
   }
-  return { keys, everything };
+  return { keys, everything, operations };
 }
 
 /** The most bytes of keys that a command may imply. If it has to wait, they are stored with it in one entry. */
@@ -48,7 +58,7 @@ const impliedBytesMax = 16 * 1024 * 1024;
 const impliedKeyBytes = 64;
 
 /** The needs of a command that was just read, also of keys that it does not name. Undefined if those are too many. */
-export function needsNow(state: State, command: Command): Needs | undefined {
+export function needsNow(state: State, command: Command): CommandNeeds | undefined {
   const implied: KeyName[] = [];
   let bytes = 0;
   for (const operation of operationsOf(command)) {
@@ -77,7 +87,7 @@ export function needsOfRun(database: Database, key: Uint8Array, delta: Int64, co
 }
 
 /** Returns the needs of a waiting command from its bytes, without the keys that it implied when it arrived. */
-export function needsOfBytes(bytes: Uint8Array): Needs {
+export function needsOfBytes(bytes: Uint8Array): CommandNeeds {
   const reader = new ByteReader();
   reader.reset(bytes, bytes[0] === opcodeRun ? 1 : 0);
   if (bytes[0] === opcodeRun) {
@@ -86,15 +96,16 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
   }
   const command = readCommand(reader);
   if (!("work" in command)) return needsOf(command);
-  return { keys: needsOfWork(command.work) ?? [], everything: false };
+  return { keys: needsOfWork(command.work) ?? [], everything: false, operations: command.work.operations };
 }
 
 /**
- * Returns the needs of a branch until its finish. If it only adds to counters, it has one for each addition. Otherwise
- * it has each key once: a counter with two additions, or an addition and a read, is needed exclusively; if it is a
- * field, its hash is. Undefined if an operation cannot be undone, and so cannot be reserved.
+ * Returns the needs of a branch until its finish. If it only adds to counters or is in escrow, it has those of each
+ * operation. Otherwise it has each key once: a counter with two additions, or an addition and a read, is needed
+ * exclusively; if it is a field, its hash is. Undefined if an operation cannot be undone, and so cannot be reserved.
  */
 export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
+  if (operationsInEscrow(work) !== undefined) return needsOfOperations(work.operations).keys;
   const additions = additionsOf(work);
   if (additions !== undefined)
     return additions.map(({ database, key, delta }) => ({ database, key, mode: "add", delta }));
@@ -122,7 +133,7 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
     if (!canBeUndone(operation)) return undefined;
     const mode = modeOf(operation);
     const isOnFields = (operation.database ?? 0) >= firstFieldDatabase;
-    // An operation on a hold needs all the keys that it names exclusively.
+    // Outside escrow, an operation on a hold needs all the keys that it names exclusively.
     eachKey(operation, (database, key) => {
       if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode, deltaOf(operation));
     });
@@ -135,6 +146,26 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
 export function additionsOf({ watches, conditions, operations }: BranchWork): readonly Add[] | undefined {
   const isAddition = (each: Operation): each is Add => each.type === "add" && each.database < firstFieldDatabase;
   return watches.length + conditions.length === 0 && operations.every(isAddition) ? operations : undefined;
+}
+
+export type EscrowOperation = Extract<Operation, { readonly type: "add" | "hold" | "settle" | "release" }>;
+
+/** True if the operation only adds to counters, now or later. */
+export function isEscrowOperation(operation: Operation): operation is EscrowOperation {
+  const { type } = operation;
+  if (type !== "add" && type !== "hold" && type !== "settle" && type !== "release") return false;
+  return operation.database < firstFieldDatabase && operation.database !== systemDatabase;
+}
+
+/** True if the work has commands on holds, and besides them only additions. */
+export function mayBeInEscrow({ watches, conditions, atomicity, operations }: BranchWork): boolean {
+  if (watches.length + conditions.length > 0 || atomicity !== "all") return false;
+  return operations.some(({ type }) => type !== "add") && operations.every(isEscrowOperation);
+}
+
+/** The operations of the branch, if it is in escrow. */
+export function operationsInEscrow(work: BranchWork): readonly EscrowOperation[] | undefined {
+  return work.isInEscrow === true && mayBeInEscrow(work) ? (work.operations as readonly EscrowOperation[]) : undefined;
 }
 
 /** Returns the last waiting command for each key of the operation, and the last one on a whole database. */

@@ -9,7 +9,7 @@ import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { entriesOfNew, type State } from "@quipu/tables/state";
 import { mayHaveIntent, type Need } from "@quipu/tables/storage/intents";
 import type { IndexedOutcome, StepAnswer } from "@quipu/tables/transactions/answers";
-import { Branch, type Reservation, type ReservedRoom } from "@quipu/tables/transactions/branch";
+import { Branch, noRoom, type Reservation } from "@quipu/tables/transactions/branch";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { bytesOfChanges, changesInJournal } from "../access/key-changes.ts";
 import { timeInDoubt } from "../access/time-in-doubt.ts";
@@ -27,7 +27,8 @@ import { endHoldIfDue } from "../holds/known-hold.ts";
 import type { Add } from "../operations/counters.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import { additionsOf, needsOfWork } from "./needs.ts";
+import { reservationsInEscrow } from "./escrow.ts";
+import { additionsOf, type EscrowOperation, needsOfWork, operationsInEscrow } from "./needs.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
 
@@ -42,7 +43,7 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
   const needs = needsOfWork(work);
   if (needs === undefined || needs.length + work.operations.length === 0)
     return { type: "failed", code: "INVALID_ARGUMENT" };
-  const stall = stallOf(state, { keys: needs, everything: false });
+  const stall = stallOf(state, { keys: needs, everything: false, operations: work.operations });
   if (stall !== undefined) return stall.lets(step) ? stall : { type: "die" };
   return vote(state, step, needs);
 }
@@ -58,19 +59,24 @@ export function vote(state: State, step: PrepareCommand, needs: readonly Need[])
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
+  const inEscrow = operationsInEscrow(work);
+  if (inEscrow !== undefined) return reserveInEscrow(state, step, inEscrow);
   const additions = additionsOf(work);
   return additions === undefined ? reserve(state, step, needs) : reserveAdditions(state, step, additions);
 }
 
 /**
- * True if every key that the operations change without naming it is among the keys that the branch needs exclusively.
+ * True if every key that the operations change without naming it is among the keys that the branch needs: exclusively,
+ * unless it is in escrow.
  */
-export function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
+export function areAllNamed(state: State, work: BranchWork, needs: readonly Need[]): boolean {
+  const { operations } = work;
+  const isShared = operationsInEscrow(work) !== undefined;
   let areNamed = true;
   let written: ReadonlySet<string> | undefined;
   for (const operation of operations) {
     eachImpliedKey(state, operation, (database, key) => {
-      written ??= new Set(needs.filter(({ mode }) => mode === "write").map((need) => keyText(need.database, need.key)));
+      written ??= new Set(needs.filter(({ mode }) => isShared || mode === "write").map((need) => keyText(need.database, need.key)));
       areNamed &&= written.has(keyText(database, key));
     });
     if (!areNamed) return false;
@@ -211,6 +217,33 @@ function reserveAdditions(state: State, step: PrepareCommand, additions: readonl
   return { type: "prepared", outcomes: branch.outcomes };
 }
 
+/**
+ * Like {@link reserve}, for a branch in escrow. If its results depend on the values of its counters, it needs them
+ * exclusively. While other transactions have them, it is refused with ABORTED, and the coordinator asks for that.
+ */
+function reserveInEscrow(state: State, step: PrepareCommand, operations: readonly EscrowOperation[]): StepAnswer {
+  const { indexes } = step.work;
+  const reservations = reservationsInEscrow(state, operations, indexes);
+  if (reservations !== undefined) {
+    state.index += operations.length;
+    const slots = reservations.map(({ key }) => keySlot(key));
+    const branch = branchOf(state, step, slots);
+    reservations.forEach((each, at) => branch.in(slots[at] as number).reservations.push(each));
+    state.branches.add(branch);
+    return { type: "prepared", outcomes: branch.outcomes };
+  }
+  const work = { ...step.work, isInEscrow: undefined };
+  const needs = needsOfWork(work) ?? [];
+  if (needs.every(({ database, key, mode }) => state.intents.find(database, key)?.admits(mode) !== false))
+    return vote(state, { ...step, work }, needs);
+  // A command that fails anyway must not keep others from a busy counter.
+  state.journal.begin();
+  const { outcomes, failedAt } = runOperations(state, operations, "all");
+  state.journal.rollBack();
+  if (failedAt >= 0) return refusedAt(outcomes, indexes, failedAt);
+  return { type: "refused", index: indexes[0] as number, code: "ABORTED" };
+}
+
 /** Returns the counters, as {@link keyText}, that refuse an addition or the sum of those with the same sign. */
 function tightCounters(state: State, additions: readonly Add[], ids: readonly number[]): ReadonlySet<string> {
   const tight = new Set<string>();
@@ -242,7 +275,6 @@ export function indexedOutcomes(
   return outcomes.map((outcome, index) => ({ index: indexes[index] as number, outcome }));
 }
 
-const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
 /** The changes of a key with an exclusive intent that the transaction does not change. */
 const same = { entries: [], holds: [], room: noRoom } as const;
 

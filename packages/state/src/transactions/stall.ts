@@ -1,5 +1,6 @@
 /** Decides if a command's keys are free, and otherwise finds the transactions that it would wait for. */
 import { type ByteReader, type Int64, int64Saturate } from "@quipu/core";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { readTerms } from "@quipu/tables/common/once-terms";
@@ -9,10 +10,12 @@ import type { State } from "@quipu/tables/state";
 import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "@quipu/tables/storage/intents";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { awaitsReply } from "../apply/apply-once.ts";
+import { furtherAmounts } from "../holds/further-amounts.ts";
+import type { Operation } from "../operations/operations.ts";
 import { opcodes } from "../record/opcodes.ts";
 import { commandOf } from "../record/record.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
-import { needsOfBytes, needsOfRun } from "./needs.ts";
+import { type CommandNeeds, needsOfBytes, needsOfRun } from "./needs.ts";
 
 /** The reason why a command has to wait. */
 export class Stall {
@@ -38,16 +41,18 @@ export class Stall {
  * Returns the stall of a new command, or undefined if all its keys are free. A command that is resumed from the wait
  * queue never stalls. With `mustWait`, the command stalls even if its keys are free.
  */
-export function stallOf(state: State, needs: Needs, mustWait: boolean = false): Stall | undefined {
+export function stallOf(state: State, needs: CommandNeeds, mustWait: boolean = false): Stall | undefined {
   const { intents, waitQueue } = state;
   if ((intents.size === 0 && !mustWait) || waitQueue.running !== undefined) return undefined;
   const { everything } = intents;
   let isStalled = mustWait || everything.first !== undefined || needs.everything;
   let oldest = everything.first === undefined ? null : everything.oldest;
   if (needs.everything) for (const intent of intents.all()) oldest = oldestOf(oldest, intent.oldest);
+  let isShared = false;
   const check = ({ database, key }: KeyName, mode: IntentMode): void => {
     const intent = intents.find(database, key);
     if (intent === undefined) return;
+    isShared ||= intent.isOwned;
     isStalled ||= intent.first !== undefined || !intent.admits(mode) || isOverdue(state, intent);
     // Count these owners even if the key is free for the command: when its turn comes, an addition may have to wait for
     // them.
@@ -55,7 +60,7 @@ export function stallOf(state: State, needs: Needs, mustWait: boolean = false): 
   };
   for (const need of needs.keys) check(need, need.mode);
   for (const name of needs.implied ?? []) check(name, "add");
-  return isStalled || dependsOnOutcomes(state, needs.keys) ? new Stall(needs, oldest) : undefined;
+  return isStalled || (isShared && dependsOnOutcomes(state, needs)) ? new Stall(needs, oldest) : undefined;
 }
 
 /** True if the encoded command repeats a transaction over shards that is not complete. */
@@ -69,17 +74,19 @@ export function mustStillWait(state: State, { tickets, fields }: Waiting): boole
   if (repeatsPending(state, fields.bytes)) return true;
   if (!tickets.some(({ intent }) => intent.isOwned)) return false;
   return (
-    tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
+    tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes))
   );
 }
 
 /**
- * True if an addition does not fit a counter to which open transactions add. It may fit when they have ended, so it
- * waits for them: a refusal must not depend on a transaction that then fails, nor miss one that is decided.
+ * True if an addition or a hold does not fit a counter to which open transactions add. It may fit when they have ended,
+ * so it waits for them: a refusal must not depend on a transaction that then fails, nor miss one that is decided.
  */
-function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
+function dependsOnOutcomes(state: State, { keys, operations = [] }: CommandNeeds): boolean {
   let sums: Map<KeyIntents, { up: bigint; down: bigint }> | undefined;
-  return needs.some(({ database, key, mode, delta, count = 1 }) => {
+  const ofHolds = state.featureLevel < version2Level ? [] : additionsOfHolds(state, operations);
+  const additions: readonly Addition[] = ofHolds.length === 0 ? keys : [...keys, ...ofHolds];
+  return additions.some(({ database, key, mode, delta, count = 1, mayOverdraw }) => {
     if (mode !== "add" || delta === undefined) return false;
     const intent = state.intents.find(database, key);
     if (intent?.isOwned !== true) return false;
@@ -88,9 +95,28 @@ function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
     sums.set(intent, sum);
     const direction = delta > 0 ? "up" : "down";
     sum[direction] += BigInt(delta) * BigInt(count);
+    if (mayOverdraw === true) return false;
     // The first addition to a new counter can be too small.
     return !fits(state, intent, delta) || !fits(state, intent, int64Saturate(sum[direction]));
   });
+}
+
+type Addition = Need & { readonly mayOverdraw?: boolean };
+
+function additionsOfHolds(state: State, operations: readonly Operation[]): readonly Addition[] {
+  const additions: Addition[] = [];
+  for (const operation of operations) {
+    if (operation.type !== "hold" && operation.type !== "settle") continue;
+    const { database, amounts } = operation;
+    if (amounts?.some(({ key }) => state.nameHasIntent(database, key)) === false) continue;
+    const isBooking = operation.type === "settle" && operation.step !== "grow";
+    for (const { key, delta } of furtherAmounts(state, operation)) {
+      if (delta === 0) continue;
+      const mayOverdraw = isBooking && state.counters.rules.find(database, key).overdraft;
+      additions.push({ database, key, mode: "add", delta, mayOverdraw });
+    }
+  }
+  return additions;
 }
 
 function fits(state: State, { database, key }: KeyIntents, delta: Int64): boolean {

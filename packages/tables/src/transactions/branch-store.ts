@@ -12,6 +12,7 @@ import type { IndexedOutcome } from "./answers.ts";
 import {
   type Branch,
   type BranchSlot,
+  intentModeOf,
   readBranchSlot,
   type Reservation,
   transactionOfKey,
@@ -95,13 +96,14 @@ export class BranchStore implements EndingTable {
   }
 
   #addIntent(branch: Branch, reservation: Reservation): void {
-    const { database, key, room, mode } = reservation;
+    const { database, key, room } = reservation;
+    const mode = intentModeOf(reservation);
     const intent = this.#intents.ensure(database, key);
     invariant(intent.admits(mode), "C4: reserved what another transaction claims");
     intent.mode = mode;
     if (!intent.isOwned) this.#intents.ownedCount++;
     intent.addOwner(branch);
-    if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
+    this.#changeReserved(reservation, 1);
     this.reservedKeys += room.keys;
     this.reservedBytes += room.bytes;
   }
@@ -111,14 +113,19 @@ export class BranchStore implements EndingTable {
    * be able to run.
    */
   release(branch: Branch, reservation: Reservation): KeyIntents {
-    const { database, key, room, mode } = reservation;
+    const { database, key, room } = reservation;
     const intent = this.#intents.ensure(database, key);
     invariant(intent.release(branch), "C4: released what was not reserved");
     if (!intent.isOwned) this.#intents.ownedCount--;
-    if (mode === "add") this.#counters.reserve(database, key, reservation.delta, -1);
+    this.#changeReserved(reservation, -1);
     this.reservedKeys -= room.keys;
     this.reservedBytes -= room.bytes;
     return intent;
+  }
+
+  #changeReserved(reservation: Reservation, sign: 1 | -1): void {
+    if (reservation.mode === "add" || (reservation.mode === "held" && reservation.delta !== 0))
+      this.#counters.reserve(reservation.database, reservation.key, reservation.delta, sign);
   }
 
   addOutcome(slot: BranchSlot, outcome: IndexedOutcome): void {
@@ -130,7 +137,7 @@ export class BranchStore implements EndingTable {
   replaceOutcomes(branch: Branch, outcome: OutcomeValue): void {
     for (const slot of branch.slots) {
       this.#byteLength -= bytesOf(slot);
-      const known = [...slot.outcomes.splice(0), ...slot.reservations.filter((each) => each.mode === "add")];
+      const known = [...slot.outcomes.splice(0), ...slot.reservations.filter((each) => "index" in each)];
       for (const { index } of known) slot.outcomes.push({ index, outcome });
       this.#byteLength += bytesOf(slot);
     }
@@ -241,8 +248,8 @@ export class BranchStore implements EndingTable {
 
   finishLoad(): void {
     for (const branch of this.#branches.values()) {
-      for (const { database, key, mode } of branch.slots.flatMap(({ reservations }) => reservations)) {
-        if (this.#intents.find(database, key)?.admits(mode) === false)
+      for (const each of branch.slots.flatMap(({ reservations }) => reservations)) {
+        if (this.#intents.find(each.database, each.key)?.admits(intentModeOf(each)) === false)
           throw new DecodeError("reserved against another");
       }
       this.#reserve(branch);

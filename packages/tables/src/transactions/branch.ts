@@ -21,6 +21,7 @@ import {
   transactionIdCodec,
   type TransactionOnce,
 } from "../common/transaction-id.ts";
+import type { IntentMode } from "../storage/intents.ts";
 import { tieWith } from "../storage/kept-entries.ts";
 import type { Accepted, IndexedOutcome } from "./answers.ts";
 import type { OfTransaction } from "./transaction-map.ts";
@@ -55,11 +56,22 @@ export interface ReservedRoom {
   readonly bytes: number;
 }
 
+export const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
+
 export type Reservation = KeyName & { readonly room: ReservedRoom } & (
     | { readonly mode: "add"; readonly delta: Int64; readonly index: number }
     | { readonly mode: "read" | "fields" }
     | ({ readonly mode: "write" } & KeyChanges)
+    /** A hold in escrow, with the encoded operation that the commit applies to it. */
+    | { readonly mode: "hold"; readonly operation: Uint8Array; readonly index: number }
+    /** A counter of such a hold, with what the operation takes beyond the hold. That may be 0. */
+    | { readonly mode: "held"; readonly delta: Int64 }
   );
+
+/** Returns the mode of the intent that a reservation puts on its key. */
+export function intentModeOf({ mode }: Reservation): IntentMode {
+  return mode === "hold" ? "write" : mode === "held" ? "add" : mode;
+}
 
 /** The part of a branch that belongs to one slot. */
 export interface BranchSlot {
@@ -207,6 +219,8 @@ const reservationsCodec = listOf(
     read: [1, reserved],
     write: [2, { ...reserved, entries: listOf(changeCodec), holds: listOf(holdChangeCodec) }],
     fields: [3, reserved],
+    hold: [4, { ...reserved, operation: codec.copiedBytes, index: varint }],
+    held: [5, { ...reserved, delta: codec.int64 }],
   }),
 );
 
