@@ -10,6 +10,7 @@ import { type Limit, patiently } from "./deadline.ts";
 import type { Link } from "./link.ts";
 import {
   get,
+  isTransaction,
   itemsOf,
   type Operation,
   type OperationResult,
@@ -97,6 +98,8 @@ export class Batch {
   refusedTimes: KeyTimes | undefined = undefined;
   /** Its transactions, if they are of the kind that is sent as one (`sharing.ts`). */
   sharers: TransactionWords[] | undefined = undefined;
+  /** For sharers, the sequence of the newest other call that they follow, also through other sharers. */
+  followsUpTo = 0;
   /** The batch of which this one is a part. */
   whole: Batch | undefined = undefined;
   /** The latest attempt. Undefined if the batch was never sent. */
@@ -156,7 +159,7 @@ export class Batch {
 
   /** True if the batch is sent as a single transaction or command. */
   get isAlone(): boolean {
-    return this.isCommand || this.#asked[0] === transaction;
+    return this.isCommand || isTransaction(this.#asked[0]);
   }
 
   /** True if it is one command outside the session, with or without an idempotency key. */
@@ -186,6 +189,7 @@ export class Batch {
   follow(earlier: Batch): void {
     if (earlier === this) return;
     (this.#earlier ??= new Set()).add(earlier);
+    this.followsUpTo = Math.max(this.followsUpTo, earlier.barrierFor(this.lane, true));
     if (!earlier.holdsUp(this.lane, this.sharers !== undefined)) return;
     (this.#awaited ??= new Set()).add(earlier);
     (earlier.#waitingLanes ??= new Set()).add(this.lane);
@@ -226,6 +230,12 @@ export class Batch {
   holdsUp(lane: Lane, isSharer: boolean): boolean {
     if (this.isSettled) return false;
     return this.lane !== lane || this.#awaited !== undefined || (!isSharer && this.mayBeDivided);
+  }
+
+  /** Returns the lowest sequence of a batch in `lane` that a later call on its slots may join. */
+  barrierFor(lane: Lane, isSharer: boolean): number {
+    const mayBePassed = isSharer && this.sharers !== undefined && !this.holdsUp(lane, isSharer);
+    return mayBePassed ? this.followsUpTo : this.sequence;
   }
 
   /** True if the batch is shared, or may still be. */
@@ -319,6 +329,7 @@ export class Batch {
     for (const list of [this.#asked, this.#resolves, this.#rejects, this.#limits, this.#starts, this.#wordCounts])
       list.splice(index, 1);
     this.#readKeys?.splice(index, 1);
+    this.sharers?.splice(index, 1);
     for (let at = index; at < this.#starts.length; at++) this.#starts[at] = (this.#starts[at] as number) - size;
   }
 
@@ -481,18 +492,17 @@ class OpenBatch {
 }
 
 /**
- * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Four accept more
- * operations until they are full or sent: one for the calls that are held, one for the others, and the same for
- * transactions that share their steps.
+ * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Some accept more
+ * operations until they are full or sent: one for the calls that are held, one for the others, and the same for each
+ * group of transactions that share their steps.
  */
 export class BatchQueue {
   /** The queued batches, in ascending order of sequence. */
   readonly #waiting: Batch[] = [];
   readonly #free = new OpenBatch();
   readonly #held = new OpenBatch();
-  readonly #freeSharers = new OpenBatch();
-  readonly #heldSharers = new OpenBatch();
-  readonly #lists = [this.#free, this.#held, this.#freeSharers, this.#heldSharers];
+  /** The lists of sharers, by twice their group, plus 1 if they are held. Each has a batch, or is about to. */
+  readonly #sharing = new Map<number, OpenBatch>();
   /** The one that {@link select} has chosen. */
   #open = this.#free;
   /** The number of held batches at the head of #waiting that {@link next} has passed. */
@@ -546,20 +556,36 @@ export class BatchQueue {
 
   /** Closes the open batches for further operations if their deadline is before `timeMs`. */
   sealDueBefore(timeMs: number): void {
-    for (const open of this.#lists) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
+    this.#sealAll(({ deadlineMs }) => deadlineMs < timeMs);
   }
 
   /** Closes `batch` for further operations. */
   seal(batch: Batch): void {
-    for (const open of this.#lists) if (batch === open.batch) open.seal();
+    if (batch.body === undefined) this.#sealAll((open) => open === batch);
   }
 
-  /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
-  select(lane: Lane, earlier: readonly Batch[], isSharer: boolean): void {
-    this.#open = isSharer ? this.#freeSharers : this.#free;
+  #sealAll(isDue: (batch: Batch) => boolean): void {
+    for (const open of [this.#free, this.#held]) if (open.batch !== undefined && isDue(open.batch)) open.seal();
+    for (const [name, open] of this.#sharing) {
+      if (open.batch === undefined || !isDue(open.batch)) continue;
+      open.seal();
+      this.#sharing.delete(name);
+    }
+  }
+
+  /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. Only a sharer has a `group`. */
+  select(lane: Lane, earlier: readonly Batch[], group: number | undefined): void {
+    const isSharer = group !== undefined;
+    let isHeld = false;
+    for (const each of earlier) isHeld ||= each.holdsUp(lane, isSharer);
+    if (group === undefined) this.#open = isHeld ? this.#held : this.#free;
+    else {
+      const name = 2 * group + Number(isHeld);
+      this.#open = this.#sharing.get(name) ?? new OpenBatch();
+      this.#sharing.set(name, this.#open);
+    }
     for (const each of earlier)
-      if (each.holdsUp(lane, isSharer)) this.#open = isSharer ? this.#heldSharers : this.#held;
-    for (const each of earlier) if ((this.#open.batch?.sequence ?? Infinity) < each.sequence) this.#open.seal();
+      if ((this.#open.batch?.sequence ?? Infinity) < each.barrierFor(lane, isSharer)) this.#open.seal();
   }
 
   /**

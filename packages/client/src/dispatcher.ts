@@ -26,7 +26,7 @@ import {
 import type { Connection } from "./connection.ts";
 import { type Ending, endingError, type Limit, patienceMs, patiently, watchLimit } from "./deadline.ts";
 import { Backoff, type Link } from "./link.ts";
-import { type Operation, transaction } from "./operations.ts";
+import { isTransaction, type Operation } from "./operations.ts";
 import {
   aloneInFlightMax,
   batchesInFlightMax,
@@ -115,13 +115,14 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   /**
    * Returns the batch to which the caller must add its operation, which stays behind those in `earlier`. Calls `reject`
-   * and returns undefined if the operation is refused.
+   * and returns undefined if the operation is refused. Only sharers of the same `group` share a batch.
    */
   batchFor(
     operation: Operation,
     words: number,
     bodyBytes: number,
     sending: Sending,
+    group: number,
     earlier: readonly Batch[],
     isPatient: boolean,
     reject: Reject,
@@ -145,11 +146,11 @@ export class Dispatcher implements AttemptOwner, Lane {
     if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flushEarly();
     if (!this.#flushScheduled) this.wake();
     const isCommand = sending !== "session";
-    this.#queue.select(this, earlier, sending === "sharer");
+    this.#queue.select(this, earlier, sending === "sharer" ? group : undefined);
     const batch =
       sending === "sharer"
         ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
-        : this.#queue.openFor(operation, words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
+        : this.#queue.openFor(operation, words, bodyBytes, isCommand || isTransaction(operation), this.#newBatch);
     batch.sending = sending;
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;

@@ -25,6 +25,7 @@ import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteg
 import { holdInfoOf } from "./reads.ts";
 import { isOutage } from "./reply-errors.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
+import { holdEndsOf, sendSpread } from "./spread-holds.ts";
 import type { Unbooked } from "./unfinished.ts";
 import { WaitGroup } from "./wait-group.ts";
 
@@ -245,13 +246,15 @@ export class Hold implements AsyncDisposable {
   ): Promise<Result> {
     const others = Object.keys(more).filter((key) => !this.amounts.has(key));
     const isTogether = this.#isTogether && (others.length === 0 || areTogether([this.id, ...others]));
-    // A session detects a retry only within one shard.
-    const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : this.#lanes.uniqueId());
-    const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
-    return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, [
-      ...this.amounts.keys(),
-      ...others,
-    ]);
+    const all = [command.name, this.id, ...words] as const;
+    if (isTogether && !needsOwnRequest(options)) return sendChange(this.#lanes, command, all, options);
+    const counters = [...this.amounts.keys(), ...others];
+    // A batch detects a retry only within one shard.
+    const sent = needsOwnRequest(options)
+      ? sendChange<Result>(this.#lanes, command, all, options, counters)
+      : sendSpread<Result>(this.#lanes, command, all, counters, options);
+    if (command !== growCommand) holdEndsOf(this.#lanes).note(counters, sent);
+    return sent;
   }
 }
 
@@ -325,12 +328,12 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
   if (owner !== undefined) checkText(owner, "a hold owner");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
-  // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
+  // A batch covers only one slot.
   const isTogether = areTogether([id, ...keys]);
   const send = (limit: ChangeOptions & Limit): Promise<readonly bigint[]> =>
     needsOwnRequest(terms) || isTogether
       ? sendChange(lanes, holdCommand, words, limit, keys)
-      : sendAlone(lanes, holdCommand, [id, ...keys], words, limit);
+      : holdEndsOf(lanes).after(keys, limit, (own) => sendSpread(lanes, holdCommand, words, keys, own));
   const release = (): Promise<void> => new Hold(id, new Map(), lanes).release({ timeoutMs: Infinity });
   const releaseIfUnwanted = (error: unknown): never => {
     // Opening it again is harmless, and keeps the release from overtaking the first request.

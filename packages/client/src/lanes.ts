@@ -16,10 +16,10 @@ import type { Batch, Reject, Resolve, Sending } from "./batch.ts";
 import { checkLimit, endingError, isOwnLimit, type Limit } from "./deadline.ts";
 import type { ClusterNode } from "./discovery.ts";
 import { Dispatcher, OpenOperations } from "./dispatcher.ts";
-import { type Operation, transaction, type TransactionWords } from "./operations.ts";
+import { isTransaction, type Operation, transaction, type TransactionWords } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
-import { mayShare } from "./sharing.ts";
+import { mayShare, mayShareHold } from "./sharing.ts";
 import { Turns } from "./turns.ts";
 import { Unfinished } from "./unfinished.ts";
 
@@ -30,6 +30,9 @@ export const everyKey: unique symbol = Symbol("every key");
 
 /** The keys on which a call keeps its order. It goes to the leader of the first. One too many only costs time. */
 export type Keys = string | readonly Key[] | typeof everyKey;
+
+/** The number of leaders that groups of holds tell apart. */
+const groupBitsMax = 28;
 
 const noBatches: readonly Batch[] = [];
 
@@ -57,6 +60,8 @@ export class Lanes {
   readonly #passedOfSlot = new Map<number, number[]>();
   /** For a slot whose last batch was abandoned, that batch: the next call follows those before it. */
   readonly #abandonedOfSlot = new Map<number, Batch>();
+  /** The ids of the holds with a call in a shared batch. It may be sent again, so no later call on them may pass it. */
+  readonly #sharingHolds = new Set<string>();
   /** The number of nodes that lead shards, if the client follows them. */
   #leaders = 0;
   // These are separate, so that a hold on a shard that does not answer draws no transaction into its lane.
@@ -113,19 +118,33 @@ export class Lanes {
     sending: Exclude<Sending, "sharer"> = "session",
     limit?: Limit,
   ): RespWriter | undefined {
+    const slots = this.#isDivided ? slotsOf(keys) : undefined;
+    const key = typeof keys === "string" ? keys : "";
+    return this.#push(operation, key, slots, words, resolve, reject, bodyBytes, sending, limit)?.lane.words;
+  }
+
+  #push(
+    operation: Operation,
+    key: string,
+    slots: number | readonly number[] | undefined,
+    words: number,
+    resolve: Resolve,
+    reject: Reject,
+    bodyBytes: number,
+    sending: Sending,
+    limit: Limit | undefined,
+  ): Batch | undefined {
     const own = limit !== undefined && isOwnLimit(limit) ? limit : undefined;
     if (own !== undefined) checkLimit(own);
     if (own?.signal?.aborted === true) {
       reject(endingError({ type: "abort", reason: own.signal.reason }, "definite"));
       return undefined;
     }
-    const slots = this.#isDivided ? slotsOf(keys) : undefined;
     const batch = this.#batchFor(operation, slots, words, bodyBytes, sending, own?.isPatient === true, reject);
     if (batch === undefined) return undefined;
-    const key = typeof keys === "string" ? keys : "";
     batch.push(operation, key, words, resolve, reject, own);
     if (own !== undefined) (batch.lane as Dispatcher).watch(batch, reject, own);
-    return batch.lane.words;
+    return batch;
   }
 
   /**
@@ -133,14 +152,49 @@ export class Lanes {
    * on one slot or the cluster has one leader: then it keeps its order with those others.
    */
   share(sharer: TransactionWords, resolve: Resolve, reject: Reject): boolean {
-    const { keys, words, body } = sharer;
-    const slots = this.#leaders > 1 && mayShare(sharer) ? slotsOf(keys) : undefined;
-    if (typeof slots !== "object") return false;
-    const batch = this.#batchFor(transaction, slots, words, body.length, "sharer", false, reject);
-    batch?.push(transaction, "", words, resolve, reject);
+    const slots = this.#leaders > 1 && mayShare(sharer) ? slotsOf(sharer.keys) : undefined;
+    if (typeof slots === "object") this.#share(transaction, sharer, slots, resolve, reject, undefined);
+    return typeof slots === "object";
+  }
+
+  /** Accepts a transaction that has one call on the hold `keys[0]`. It shares its steps if it can. */
+  sendOnHold(operation: Operation, call: TransactionWords, resolve: Resolve, reject: Reject, limit: Limit): void {
+    const { keys, words, body } = call;
+    const [id = ""] = keys;
+    const slots = this.#leaders > 1 && mayShareHold(call) && !this.#sharingHolds.has(id) ? slotsOf(keys) : undefined;
+    if (typeof slots !== "object") {
+      const out = this.begin(operation, keys, 1 + words, resolve, reject, body.length, "session", limit);
+      out?.raw(transaction.word);
+      return out?.raw(body);
+    }
+    checkLimit(limit);
+    this.#sharingHolds.add(id);
+    const leaving =
+      <Value>(tell: (value: Value) => void) =>
+      (value: Value): void => {
+        this.#sharingHolds.delete(id);
+        tell(value);
+      };
+    this.#share(operation, call, slots, leaving(resolve), leaving(reject), limit);
+  }
+
+  #share(
+    operation: Operation,
+    sharer: TransactionWords,
+    slots: readonly number[],
+    resolve: Resolve,
+    reject: Reject,
+    limit: Limit | undefined,
+  ): void {
+    const { words, body } = sharer;
+    const batch = this.#push(operation, "", slots, words, resolve, reject, body.length, "sharer", limit);
     batch?.sharers?.push(sharer);
     batch?.lane.words.raw(body);
-    return true;
+  }
+
+  /** Returns a number for the leaders of these slots. Holds share a batch only if they wait for the same ones. */
+  #groupOf(slots: number | readonly number[] = []): number {
+    return listOf(slots).reduce((group, slot) => group | (1 << ((this.#laneOfSlot[slot] ?? 0) % groupBitsMax)), 0);
   }
 
   /** Returns the batch for a call, which stays behind the earlier calls on its slots. Undefined if it was rejected. */
@@ -161,10 +215,11 @@ export class Lanes {
     // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
     const staysAway = coordinator !== undefined && operation !== transaction && !this.#leadsAny(coordinator, slots);
     const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
-    const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, isPatient, reject);
+    const group = isSharer && operation !== transaction ? this.#groupOf(slots) : 0;
+    const batch = lane.batchFor(operation, words, bodyBytes, sending, group, earlier, isPatient, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
-      const isAlone = batch.isCommand || operation === transaction;
+      const isAlone = batch.isCommand || isTransaction(operation);
       const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }
@@ -180,10 +235,10 @@ export class Lanes {
       if (this.#passedOfSlot.size > 0) this.#passedOfSlot.delete(slot);
     } else {
       const last = batches.get(this.#lastOfSlot[slot] as number);
-      if (last !== batch && last?.mayBeDivided === true) {
+      if (last !== batch && last?.sharers !== undefined) {
         const passed = this.#passedOfSlot.get(slot) ?? [];
         while (passed.length > 0 && !batches.has(passed[0] as number)) passed.shift();
-        passed.push(last.sequence);
+        if (!passed.includes(last.sequence)) passed.push(last.sequence);
         this.#passedOfSlot.set(slot, passed);
       }
     }
@@ -250,7 +305,7 @@ export class Lanes {
   }
 
   #leadsAny(lane: Dispatcher, slots: number | readonly number[] = []): boolean {
-    return [slots].flat().some((slot) => this.#lanes[this.#laneOfSlot[slot] ?? 0] === lane);
+    return listOf(slots).some((slot) => this.#lanes[this.#laneOfSlot[slot] ?? 0] === lane);
   }
 
   #choose(slots: number | readonly number[], earlier: readonly Batch[]): Dispatcher {
@@ -261,6 +316,10 @@ export class Lanes {
     );
     return followed ?? this.#choose(slots[0] ?? 0, earlier);
   }
+}
+
+function listOf(slots: number | readonly number[]): readonly number[] {
+  return typeof slots === "number" ? [slots] : slots;
 }
 
 /** Returns the slots of the keys, or their slot if all have the same. */

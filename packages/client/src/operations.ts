@@ -41,6 +41,8 @@ export interface Operation {
   readonly isAtomic?: true;
   /** True if the request is repeated while transactions have reserved its keys, instead of failing with ABORTED. */
   readonly waitsForKeys?: true;
+  /** True for a transaction that stands for one call on a hold (`spread-holds.ts`). */
+  readonly isOnHold?: true;
 }
 
 export const invalidReply: unique symbol = Symbol("invalid reply");
@@ -142,6 +144,10 @@ export const transaction: Operation = {
   ...operation("TXN", (reply) => (Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply)),
   isAtomic: true,
 };
+
+export function isTransaction(operation: Operation | undefined): boolean {
+  return operation === transaction || operation?.isOnHold === true;
+}
 
 /** A transaction ready to be sent. */
 export interface TransactionWords {

@@ -1,6 +1,6 @@
 /**
- * Lets the transactions of one turn share their steps. Those that only add are sent as one transaction, so the shards
- * prepare, decide and remember one instead of many. If that is refused, it has changed nothing, and each of them is sent
+ * Lets the transactions of one turn share their steps. Those that only add are sent as one transaction, and so are
+ * calls on holds, so the shards prepare, decide and remember one instead of many. If that is refused, it has changed nothing, and each of them is sent
  * alone (`Dispatcher`). So each still fails by itself.
  */
 import type { ReplyValue } from "@quipu/protocol";
@@ -18,6 +18,11 @@ const successesPerSharer = 32;
 export function mayShare({ asked, words, body }: TransactionWords): boolean {
   const isSmall = asked.length <= additionsMax && body.length <= bodyBytesMax;
   return isSmall && words === 3 * asked.length && asked.every((operation) => operation === add);
+}
+
+/** True for a call on a hold with few counters. */
+export function mayShareHold({ keys, body }: TransactionWords): boolean {
+  return keys.length <= 1 + additionsMax && body.length <= bodyBytesMax;
 }
 
 /** Divides the reply to a shared batch among its transactions. Each of them gets an error. */
