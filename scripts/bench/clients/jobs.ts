@@ -45,6 +45,8 @@ async function usedOf(customers: Customers, read: (key: string) => Promise<unkno
 export interface QuipuJobClient extends JobClient {
   /** Like `run`, with one hold for each counter. That is not atomic, and so needs no transaction over shards. */
   readonly runSeparately: (customer: number) => Promise<void>;
+  /** Like `run`, with one more limit, which all customers share. */
+  readonly runWithSharedLimit: (customer: number) => Promise<void>;
 }
 
 /** Gives each customer a grant and a limit of its own. */
@@ -62,18 +64,21 @@ export async function openQuipuJobs(ports: readonly number[], customers: Custome
   );
   await fill(port, customers.count, (at) => `Q.BOUND ${keysOf(customers, at)[1]} MAX ${plenty - at}\r\n`, 5);
   const client = await connect(quipuAddress(ports));
+  const run = async (customer: number, shared?: string): Promise<void> => {
+    const [credit, key, team, organisation] = keysOf(customers, customer);
+    const amountsOf = (n: number): Record<string, number> => ({
+      [credit]: -n,
+      [key]: n,
+      [team]: n,
+      [organisation]: n,
+      ...(shared !== undefined && { [shared]: n }),
+    });
+    const hold = await client.hold(amountsOf(estimate), { forMs: holdMs });
+    await hold.settle(amountsOf(usedByJob));
+  };
   return {
-    async run(customer) {
-      const [credit, key, team, organisation] = keysOf(customers, customer);
-      const amountsOf = (n: number): Record<string, number> => ({
-        [credit]: -n,
-        [key]: n,
-        [team]: n,
-        [organisation]: n,
-      });
-      const hold = await client.hold(amountsOf(estimate), { forMs: holdMs });
-      await hold.settle(amountsOf(usedByJob));
-    },
+    run: (customer) => run(customer),
+    runWithSharedLimit: (customer) => run(customer, "use:all"),
     async runSeparately(customer) {
       const keys = keysOf(customers, customer);
       const amountOf = (at: number, n: number): Record<string, number> => ({ [keys[at] as string]: at === 0 ? -n : n });

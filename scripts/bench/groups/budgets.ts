@@ -1,11 +1,11 @@
-/** Groups `budgets` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
+/** Groups `budgets`, `holds` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
 import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { connect } from "quipudb-client";
 import { type JobClient, openQuipuJobs, openRedisJobs, usedByJob } from "../clients/jobs.ts";
 import { fill } from "../fill.ts";
-import { interleaved } from "../pairs.ts";
+import { interleaved, type PairSummary } from "../pairs.ts";
 import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
 import { startRedisWithReplicas } from "../peers/services.ts";
 import { type BenchOptions, heading, print, row } from "../report.ts";
@@ -72,6 +72,27 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
     await theirs.close();
   } finally {
     await redis.stop();
+  }
+}
+
+/** Measures what it costs that the counters of a hold are on several shards. */
+export async function benchmarkHolds({ pairs, scale }: BenchOptions): Promise<void> {
+  const [count, seconds] = [100_000 * scale, secondsPerRun * scale];
+  heading(`Holds over shards: three nodes, three shards, ${count} customers, ${callers} callers`, "on one hash tag");
+  const cluster = await startCluster(3, undefined, 3);
+  try {
+    const tagged = await openQuipuJobs(cluster.ports, { count, isTagged: true });
+    const untagged = await openQuipuJobs(cluster.ports, { count, isTagged: false });
+    const compare = async (client: JobClient): Promise<PairSummary> => {
+      for (const each of [client, tagged]) await jobsPerSecond(each, count, warmUpSecondsPerNode * scale);
+      const ofClient = (): Promise<number> => jobsPerSecond(client, count, seconds);
+      return await interleaved(pairs, ofClient, () => jobsPerSecond(tagged, count, seconds));
+    };
+    row("with one more limit that all share", await compare({ ...tagged, run: tagged.runWithSharedLimit }), "≥ 0.5");
+    row("without a hash tag", await compare(untagged), "≥ 0.5");
+    await Promise.all([tagged.close(), untagged.close()]);
+  } finally {
+    await cluster.stop();
   }
 }
 
