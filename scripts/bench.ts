@@ -42,7 +42,7 @@ import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
-import { benchmarkBudgetEnds, benchmarkBudgets, benchmarkHolds } from "./bench/groups/budgets.ts";
+import { benchmarkBudgetEnds, benchmarkBudgets, benchmarkSpreadHolds } from "./bench/groups/budgets.ts";
 import { benchmarkOtherTransfers, benchmarkPayments, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
@@ -104,7 +104,7 @@ const groups = {
   ],
   "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
   budgets: [benchmarkBudgets, "jobs against credit and three limits vs. Lua in Redis"],
-  holds: [benchmarkHolds, "jobs over shards and with a shared limit vs. jobs on one hash tag"],
+  "budgets-spread": [benchmarkSpreadHolds, "jobs over shards and with a shared limit vs. jobs on one hash tag"],
   "budgets-ends": [benchmarkBudgetEnds, "the wait while a million windows or grants end"],
   transfers: [benchmarkTransfers, "transactions vs. PostgreSQL"],
   payments: [benchmarkPayments, "transfers with idempotency keys, refusals and busy accounts vs. PostgreSQL"],

@@ -1,4 +1,4 @@
-/** Groups `budgets`, `holds` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
+/** Groups `budgets`, `budgets-spread` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
 import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -76,7 +76,7 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
 }
 
 /** Measures what it costs that the counters of a hold are on several shards. */
-export async function benchmarkHolds({ pairs, scale }: BenchOptions): Promise<void> {
+export async function benchmarkSpreadHolds({ pairs, scale }: BenchOptions): Promise<void> {
   const [count, seconds] = [100_000 * scale, secondsPerRun * scale];
   heading(`Holds over shards: three nodes, three shards, ${count} customers, ${callers} callers`, "on one hash tag");
   const cluster = await startCluster(3, undefined, 3);

@@ -21,12 +21,19 @@ export function commutes(command: Command): boolean {
   const inner = command.command;
   if (inner.type !== "transaction") return isEscrowOperation(inner);
   const { watches, conditions, operations } = inner;
-  return watches.length + conditions.length === 0 && operations.every((each) => each.type === "add" || isEscrowOperation(each));
+  return (
+    watches.length + conditions.length === 0 &&
+    operations.every((each) => each.type === "add" || isEscrowOperation(each))
+  );
 }
 
 /** Returns the queues in which a command waits: its slots and, if it commutes, one for each of its holds. */
 export function queuesOf(command: Command, slots: readonly number[]): readonly number[] {
-  const holds = commutes(command) ? operationsOf(command).filter(isEscrowOperation).filter(({ type }) => type !== "add") : [];
+  const holds = commutes(command)
+    ? operationsOf(command)
+        .filter(isEscrowOperation)
+        .filter(({ type }) => type !== "add")
+    : [];
   if (holds.length === 0) return slots;
   // Two holds with the same hash only wait for each other.
   const hashOf = (id: Uint8Array): number => id.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0) >>> 3;

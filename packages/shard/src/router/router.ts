@@ -647,7 +647,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const index = replyQueue.take(tag, slotNone);
     // The shard may be split by the time that the command runs.
     this.#whenCrossing(replyQueue, index, command, slots, (own) =>
-      this.#askAgain(replyQueue, index)({ type: "write", command: own }, noSlots, settling(replyQueue, index, queuesOf(own, slots))),
+      this.#askAgain(replyQueue, index)(
+        { type: "write", command: own },
+        noSlots,
+        settling(replyQueue, index, queuesOf(own, slots)),
+      ),
     );
   }
 

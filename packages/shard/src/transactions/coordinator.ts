@@ -64,7 +64,12 @@ export interface TransactionRunner {
    * `user` is the sender of the command, for the logs. `slots` are those of its keys and of the counters of its holds,
    * if the caller knows them.
    */
-  run(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user?: string, slots?: readonly number[]): void;
+  run(
+    command: Operation | TransactionCommand | OnceCommand,
+    settle: Settle,
+    user?: string,
+    slots?: readonly number[],
+  ): void;
 }
 
 export interface CoordinatorOptions {

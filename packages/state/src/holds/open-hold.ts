@@ -58,7 +58,11 @@ export function openDecidedHold(state: State, operation: Hold): OutcomeValue {
   const { database, key: name } = operation;
   // A split may have given an older hold a part of this name.
   state.holds.drop(database, name);
-  const amounts = operation.amounts.map(({ key, delta }) => ({ key, delta, found: state.counters.find(database, key) }));
+  const amounts = operation.amounts.map(({ key, delta }) => ({
+    key,
+    delta,
+    found: state.counters.find(database, key),
+  }));
   const lifetimeMs = Math.min(operation.lifetimeMs, Number.MAX_SAFE_INTEGER - state.clockMs);
   return add(state, operation, amounts, lifetimeMs);
 }

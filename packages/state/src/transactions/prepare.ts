@@ -76,7 +76,9 @@ export function areAllNamed(state: State, work: BranchWork, needs: readonly Need
   let written: ReadonlySet<string> | undefined;
   for (const operation of operations) {
     eachImpliedKey(state, operation, (database, key) => {
-      written ??= new Set(needs.filter(({ mode }) => isShared || mode === "write").map((need) => keyText(need.database, need.key)));
+      written ??= new Set(
+        needs.filter(({ mode }) => isShared || mode === "write").map((need) => keyText(need.database, need.key)),
+      );
       areNamed &&= written.has(keyText(database, key));
     });
     if (!areNamed) return false;

@@ -73,9 +73,7 @@ export function repeatsPending(state: State, bytes: Uint8Array): boolean {
 export function mustStillWait(state: State, { tickets, fields }: Waiting): boolean {
   if (repeatsPending(state, fields.bytes)) return true;
   if (!tickets.some(({ intent }) => intent.isOwned)) return false;
-  return (
-    tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes))
-  );
+  return tickets.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes));
 }
 
 /**
