@@ -29,6 +29,18 @@ export const resultFields = {
   period: ["isNew", "startMs", "endMs"],
   /** Q.CUSTOMER. `periodOf` is the customer whose period is shown; without one, the first four are nil. `keys` is an array. */
   customer: ["periodOf", "period", "startMs", "endMs", "keys"],
+  /**
+   * Q.ADMIT and Q.REPORT. `verdict` is ALLOWED, WAIT, PAY or NEVER, and `retryAfterMs` is set only for WAIT. `isOpen` is 1 if
+   * the pass has to be finished. A `decidedLimit` follows for each limit.
+   */
+  decision: ["verdict", "plan", "isOpen", "retryAfterMs"],
+  /**
+   * One limit of a decision. `credit` is what an allowance could admit beyond itself. `refusal` is the verdict of the limit,
+   * also if it is not enforced, or nil if the request fits.
+   */
+  decidedLimit: ["name", "size", "left", "resetAfterMs", "windowMs", "credit", "refusal", "isEnforced"],
+  /** Q.LIMITS. A `decidedLimit` follows for each limit, and ends with the number of requests that it would have refused. */
+  limits: ["plan", "isOwnPlan"],
   /** A step of Q.ERASE after which its node goes on. */
   eraseStep: ["cursor", "erased"],
   /** One key of a customer: its `keyWindows`, its TYPE, and the `info` of a counter or nil. */

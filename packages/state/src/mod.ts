@@ -184,3 +184,18 @@ export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
 export type { Lookups } from "@quipu/tables/retained/lookups";
 export { allWindows } from "./access/window-history.ts";
+export { isPlanDatabase, planDatabaseOf } from "@quipu/tables/common/field-name";
+export { type Attribute, planHoldOf } from "@quipu/tables/holds/pass";
+export {
+  type Limit,
+  limitSuffixes,
+  type PlanBook,
+  planLimits,
+  planNamePattern,
+  planNumber,
+  type PlanTerms,
+  sharedTag,
+} from "@quipu/tables/rules/plans";
+export { needsShared } from "./plans/head.ts";
+export type { Admit, Demand, Report } from "./plans/request.ts";
+export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";

@@ -17,6 +17,7 @@ import {
   grantLimits,
   type OutcomeValue,
   resourceBits,
+  planLimits,
   shortageBits,
   stateResources,
 } from "@quipu/state";
@@ -145,6 +146,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.id)} has grown in too many windows of ${shown(detail.key)}; settle part of it first`;
     case "customer":
       return customerText(detail);
+    case "plan":
+      return planText(detail);
     case "neverKept": {
       const keys = detail.prefix.length === 0 ? "any key" : `keys that start with ${shown(detail.prefix)}`;
       return `no rule with KEEP has covered ${keys}, so no usage was kept; check the prefix and the database, or set a rule such as Q.RULE SET use: EVERY month KEEP 13`;
@@ -166,6 +169,25 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.id)} ${how}`;
     }
   }
+}
+
+function planText({ problem, name: bytes }: Extract<ErrorDetail, { readonly type: "plan" }>): string {
+  const name = shown(bytes);
+  const value = `1 to ${planLimits.valueBytesMax} bytes without braces or colons`;
+  return {
+    badCustomer: `${name} is not a customer; use the prefix of the plans and a name of ${value}, such as api:{acme}`,
+    noPlans: `there are no plans with the prefix "${name}"; create them with quipu plans apply`,
+    noPlan: `the customer ${name} has no plan, and there is no default plan; give it one first`,
+    unknownPlan: `there is no plan ${name}; see quipu plans show`,
+    badId: `the id of a pass must be 1 to ${planLimits.idBytesMax} bytes`,
+    needsId: `the estimate of ${name} needs a pass, by which its usage is reported; add an ID`,
+    unknownMeter: `no limit has the meter ${name}; see quipu plans show`,
+    namedTwice: `the request names ${name} twice`,
+    badAttribute: `the value of the attribute ${name} must be ${value}`,
+    missingAttribute: `a limit counts per ${name}, so the request must give that attribute`,
+    noCounter: `${name} belongs to a plan, but is not an integer; delete it`,
+    tooLarge: `${name} belongs to a plan, and has or holds more than a decision can count (4000000000000000)`,
+  }[problem];
 }
 
 function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "grant" }>): string {

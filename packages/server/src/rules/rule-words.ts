@@ -69,7 +69,7 @@ export interface RuleWords {
 type Value = Int64 | boolean | Window | WarningLevel | null;
 
 interface Word {
-  readonly name: keyof RuleProperties;
+  readonly name: Exclude<keyof RuleProperties, "plans">;
   /** Parses the keyword's value. Absent for a flag. */
   readonly read?: (args: CommandArguments, index: number) => Int64;
   readonly show?: (value: Int64) => string;
@@ -107,7 +107,7 @@ const words: Readonly<Record<string, Word>> = {
  * off, even if a shorter prefix sets it.
  */
 export function readRuleWords(args: CommandArguments, from: number, nowMs: number): RuleWords {
-  const properties: Partial<Record<keyof RuleProperties, Value>> = {};
+  const properties: Partial<Record<Exclude<keyof RuleProperties, "plans">, Value>> = {};
   let force = false;
   let windowWords: WindowWords | undefined;
   for (let index = from; index < args.length; index++) {

@@ -61,6 +61,7 @@ function refuse(caller: Caller, tag: number, error: QuipuError): void {
 
 /** True if the operation needs the right to set the rule of its key, instead of the right to write. */
 export function changesRule(operation: Operation): boolean {
+  if (operation.type === "admit" || operation.type === "report") return false;
   if (isOnCustomer(operation)) return !isRead(operation);
   return operation.type === "deleteKeyRule" || (operation.type === "setKeyRule" && !isEmptyRule(operation.change));
 }
@@ -90,8 +91,9 @@ function ownerHandler(handler: RequestHandler, user: User): RequestHandler {
 /** True if the operation leaves an id, which counts toward the limits of its user. */
 function leavesId(
   operation: Operation,
-): operation is Extract<Operation, { type: "hold" | "grant" | "revoke" | "newPeriod" }> {
+): operation is Extract<Operation, { type: "hold" | "grant" | "revoke" | "newPeriod" | "admit" | "report" }> {
   const { type } = operation;
+  if (type === "admit" || type === "report") return true;
   return type === "hold" || type === "grant" || type === "revoke" || type === "newPeriod";
 }
 

@@ -108,7 +108,9 @@ export function holdsInClosed(state: State, keys: readonly KeyWindows[]): HoldId
   spendOnOthers(state, size >> 3);
   for (const id of candidates) {
     for (const amount of holds.content(id).amounts) {
-      const marks = portionsOf(amount).flatMap(({ mark, delta }) => (mark === null || delta === 0 ? [] : mark));
+      const marks = portionsOf(amount).flatMap(({ mark, delta }) =>
+        mark === null || (delta === 0 && amount.stream !== null) ? [] : mark,
+      );
       for (const text of new Set(marks.map((mark) => textOfWindow(amount.key, mark))))
         found.get(text)?.push(idOfPart(holds.name(id)) ?? holds.name(id));
     }

@@ -13,6 +13,7 @@ import { idempotencyPrefix } from "@quipu/tables/retained/retained-entry";
 import type { State } from "@quipu/tables/state";
 import type { Waiting } from "@quipu/tables/storage/intents";
 import { scopeOf } from "../apply/apply-once.ts";
+import { passNameOf } from "../operations/plans.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, namesHold, operationsOf } from "../record/command.ts";
 import { opcodes } from "../record/opcodes.ts";
@@ -45,9 +46,13 @@ export function lookUpFor(state: State, lookups: Lookups, command: Command): voi
   }
   for (const each of operationsOf(command)) {
     if (!namesHold(each)) continue;
-    const name =
-      "id" in each ? receiptName(each.type === "newPeriod" ? "period" : "grant", each.key, each.id) : each.key;
-    state.holds.closed.lookUp(lookups, each.database, name);
+    const isOnPass = each.type === "admit" || each.type === "report" || each.type === "followPass";
+    const name = isOnPass
+      ? passNameOf(each)
+      : "id" in each
+        ? receiptName(each.type === "newPeriod" ? "period" : "grant", each.key, each.id)
+        : each.key;
+    if (name !== undefined) state.holds.closed.lookUp(lookups, each.database, name);
   }
 }
 

@@ -4,7 +4,7 @@ import { keySlot } from "@quipu/routing";
 import { keyFields } from "@quipu/tables/common/codec-fields";
 import { isOfCustomer } from "@quipu/tables/common/customer-name";
 import { version2Level } from "@quipu/tables/common/feature-level";
-import { periodDatabaseOf, ruleDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
+import { periodDatabaseOf, planDatabaseOf, ruleDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, failure, integer, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -75,7 +75,7 @@ export const erase = define("erase", {
     // If the first page is the only one, all is checked.
     if (!isPastChecks(operation) && !(cursor === 0 && isLast)) return goOnAt(page.end, 0);
     // The periods go last, because the keys that an interruption leaves still follow them.
-    const periodDatabases = isLast ? [periodDatabaseOf(database)] : [];
+    const periodDatabases = isLast ? [periodDatabaseOf(database), planDatabaseOf(database)] : [];
     const periods = pageOf(state, operation, periodDatabases, cursor < periodsCursor ? 0 : start);
     budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
     const known = keys.filter((key) => isKnown(state, { database, key }));

@@ -442,7 +442,11 @@ export function describeHold({ holds }: State, id: number, isShown: (key: Uint8A
   const { owner, amounts: all, spread } = holds.content(id);
   const amounts = all.filter(({ key }) => isShown(key)).sort((left, right) => compareBytes(left.key, right.key));
   const items = resultItems("listedHold", {
-    id: bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
+    id: bytes(
+      spread?.type === "part"
+        ? (idOfPart(spread.primary) ?? spread.primary).slice()
+        : (idOfPart(holds.name(id)) ?? holds.name(id)),
+    ),
     owner: owner === null ? nil : bytes(owner.slice()),
     openedAtMs: integer(holds.openedAtMs(id)),
     expiresAtMs: integer(holds.expiresAtMs(id)),

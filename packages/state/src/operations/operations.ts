@@ -29,6 +29,7 @@ import { holdKinds } from "./holds.ts";
 import { hasExpiry, keyKinds } from "./keys.ts";
 import type { ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
 import { lockKinds } from "./locks.ts";
+import { planKinds } from "./plans.ts";
 import { ruleKinds } from "./rules.ts";
 import { scriptKinds } from "./scripts.ts";
 import { renameKinds } from "./rename.ts";
@@ -53,6 +54,7 @@ const table = [
   ...scriptKinds,
   ...windowKinds,
   ...customerKinds,
+  ...planKinds,
 ];
 
 type EveryKind = (typeof table)[number];

@@ -56,6 +56,7 @@ function rulesOf({ counters: { rules }, budget }: State, { database, key }: KeyN
   const lengthOf = ({ window }: EffectiveRule): number => lengthMsOf(window as Window);
   return [prefix, ...longer.map((rule) => rule.prefix)]
     .map((each) => rules.given.ruleFor(database, each))
+    .filter(({ times }) => times?.followsPeriod !== false)
     .filter(({ window }) => window !== null)
     .sort((left, right) => lengthOf(right) - lengthOf(left));
 }

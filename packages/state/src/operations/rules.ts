@@ -110,7 +110,7 @@ const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).
     const own = changedRule(counters.keyRules.get(database, key), change);
     const isValid = isWarningLevel(own.warnBelow) && isWarningLevel(own.warnAbove);
     if (database >= systemDatabase || !isValid) return failure("INVALID_ARGUMENT");
-    const { minimum, maximum } = withKeyRule(counters.rules.inherited(database, key), own);
+    const { minimum, maximum } = withKeyRule(counters.rules.withoutKeyRule(database, key), own);
     if (!isEmptyRule(change)) {
       if (minimum !== null && maximum !== null && minimum > maximum)
         return failure("INVALID_ARGUMENT", { type: "crossedBounds", minimum, maximum });

@@ -142,6 +142,10 @@ const withLookups = [
   "grant",
   "revoke",
   "newPeriod",
+  "admit",
+  "report",
+  "followPass",
+  "passHead",
 ] as const;
 const typesWithLookups: ReadonlySet<string> = new Set(withLookups);
 

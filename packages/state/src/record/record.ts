@@ -297,4 +297,5 @@ const otherNames: ReadonlySet<string> = new Set<Operation["type"]>([
   ...(["hold", "extend", "release", "settle"] as const),
   ...(["lock", "renewLock", "unlock"] as const),
   ...(["setPeriod", "renewZone", "newPeriod", "erase"] as const),
+  ...(["admit", "report", "takeTicket", "followPass", "setPlan"] as const),
 ]);

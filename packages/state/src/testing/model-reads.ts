@@ -124,6 +124,9 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
       return array(...operation.hashes.map((hash) => integer(state.scripts.has(hashText(hash)) ? 1 : 0)));
     case "versionOf":
       return text(state.version(database, textOf(operation.key)));
+    case "limits":
+    case "passHead":
+      throw new Error(`the model has no ${operation.type}`);
     default:
       return unreachable(operation);
   }

@@ -202,6 +202,12 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       if (operation.list.version <= state.rules.version) return integer(0);
       if (!isUsable(operation.list)) return error("INVALID_ARGUMENT");
       return adoptRules(state, operation.list);
+    case "admit":
+    case "report":
+    case "takeTicket":
+    case "followPass":
+    case "setPlan":
+      throw new Error(`the model has no ${operation.type}`);
     default:
       return unreachable(operation);
   }

@@ -22,6 +22,23 @@ export type CustomerProblem = (typeof customerProblems)[number];
 const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename"] as const;
 export type CollectionProblem = (typeof collectionProblems)[number];
 
+/** The reasons to refuse a command on the plan of a customer. */
+const planProblems = [
+  "badCustomer",
+  "noPlans",
+  "noPlan",
+  "unknownPlan",
+  "badId",
+  "needsId",
+  "unknownMeter",
+  "namedTwice",
+  "badAttribute",
+  "missingAttribute",
+  "noCounter",
+  "tooLarge",
+] as const;
+export type PlanProblem = (typeof planProblems)[number];
+
 const { copiedBytes: copied } = codec;
 
 export const detailCodec = codec.union("type", {
@@ -80,6 +97,8 @@ export const detailCodec = codec.union("type", {
   unfinishedBatch: [23, {}],
   /** A condition of a transaction on this key is not met. */
   condition: [30, { key: copied }],
+  /** `name` is that of the customer, prefix, plan, pass, meter, attribute or counter that causes the problem. */
+  plan: [40, { problem: codec.oneOf(planProblems), name: copied }],
 });
 
 /**

@@ -25,8 +25,10 @@ const firstWindowDatabase = 96;
 const firstHeldWindowDatabase = 48;
 /** The periods of its customers are in database 112 + n: see {@link Periods}. */
 const firstPeriodDatabase = 112;
+/** Their plans are in database 128 + n: see {@link CustomerPlans}. */
+const firstPlanDatabase = 128;
 /** Every database number in use is below this one. */
-export const databaseEnd: number = firstPeriodDatabase + clientDatabases;
+export const databaseEnd: number = firstPlanDatabase + clientDatabases;
 
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
@@ -68,20 +70,30 @@ export function heldWindowDatabaseOf(clientDatabase: number): number {
 }
 
 export function isPeriodDatabase(database: number): boolean {
-  return database >= firstPeriodDatabase && database < databaseEnd;
+  return database >= firstPeriodDatabase && database < firstPlanDatabase;
 }
 
 export function periodDatabaseOf(clientDatabase: number): number {
   return firstPeriodDatabase + clientDatabase;
 }
 
-/** True for the hidden databases whose entries have the names that clients know: key rules, closed windows and periods. */
+export function isPlanDatabase(database: number): boolean {
+  return database >= firstPlanDatabase && database < databaseEnd;
+}
+
+export function planDatabaseOf(clientDatabase: number): number {
+  return firstPlanDatabase + clientDatabase;
+}
+
+/** True for the hidden databases whose entries have the names that clients know: key rules, closed windows, periods and plans. */
 export function isCompanionDatabase(database: number): boolean {
   return (database >= firstRuleDatabase && database < databaseEnd) || isHeldWindowDatabase(database);
 }
 
 export function companionDatabasesOf(clientDatabase: number): readonly number[] {
-  return [ruleDatabaseOf, windowDatabaseOf, periodDatabaseOf, heldWindowDatabaseOf].map((of) => of(clientDatabase));
+  return [ruleDatabaseOf, windowDatabaseOf, periodDatabaseOf, heldWindowDatabaseOf, planDatabaseOf].map((of) =>
+    of(clientDatabase),
+  );
 }
 
 /** True if the entries of the database are in the lists of their slots. */

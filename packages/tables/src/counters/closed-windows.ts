@@ -155,7 +155,25 @@ export class ClosedWindows {
 
   /** Returns the end of the window in which the counter with this mark was held, if that is kept and may still change. */
   endMsOf(name: KeyName, mark: Position): number | undefined {
-    return (withMark(this.#listIn(this.#heldEntry(name)), mark) ?? withMark(this.of(name), mark))?.endMs;
+    return this.withMark(name, mark)?.endMs;
+  }
+
+  /** Returns that window itself. */
+  withMark(name: KeyName, mark: Position): ClosedWindow | undefined {
+    return withMark(this.#listIn(this.#heldEntry(name)), mark) ?? withMark(this.of(name), mark);
+  }
+
+  /** Adds the use of `added` to the window with its end, or inserts it. The caller holds in it afterwards, under its mark. */
+  addTo(name: KeyName, added: ClosedWindow): void {
+    const { database, key } = name;
+    const { mark, endMs, untilMs, used } = added;
+    if (mark !== null && this.withMark(name, mark) !== undefined) return this.book(name, mark, used);
+    const all = this.of(name);
+    const own = all.find((window) => window.endMs === endMs);
+    const window = own === undefined ? added : { ...own, mark, untilMs, used: int64Add(own.used, used) ?? own.used };
+    const windows = [...all.filter((each) => each !== own), window].sort((left, right) => left.endMs - right.endMs);
+    this.#put(this.#counters.ensure(windowDatabaseOf(database), key), windows);
+    this.#putHeld(this.#counters.ensure(heldWindowDatabaseOf(database), key), windows);
   }
 
   /** Adds an amount that was held to the window with this mark, if it is kept. */

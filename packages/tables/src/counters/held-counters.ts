@@ -201,6 +201,7 @@ export class OutlivingHolds {
   readonly #table: ByteTable;
   readonly #name = new ByteWriter(64);
   readonly #bySlot = new KeyGroups((id) => this.#keyOf(id));
+  readonly #sums = new ReservedSums();
 
   constructor(seed: number) {
     this.#table = new ByteTable(seed, 2, 6);
@@ -211,13 +212,22 @@ export class OutlivingHolds {
     return id < 0 ? 0 : this.#table.entries.word(id, ownerField);
   }
 
-  change(name: KeyName, mark: Position, by: number): void {
+  /** Returns what these holds will add to their closed window. */
+  sum(name: KeyName, mark: Position): number | bigint {
+    const id = this.#table.size === 0 ? -1 : this.#find(name, mark);
+    return id < 0 ? 0 : this.#sums.sum(id, maximumEnd);
+  }
+
+  /** Counts `by` more holds, or fewer, which together hold `amount`. */
+  change(name: KeyName, mark: Position, by: number, amount: number | bigint = 0): void {
     const table = this.#table;
     const found = this.#find(name, mark);
     const count = by + (found < 0 ? 0 : table.entries.word(found, ownerField));
     const id = found < 0 ? table.insert(name.database, this.#name.buffer, 0, this.#name.length) : found;
     if (found < 0) this.#bySlot.change(groupOf(name), id, name.key.length, 1);
+    if (amount > 0) this.#sums.change(id, amount, by > 0 ? 1 : -1);
     if (count !== 0) return table.entries.setWord(id, ownerField, count);
+    this.#sums.clear(id);
     this.#bySlot.change(groupOf(name), id, name.key.length, -1);
     table.remove(id);
   }

@@ -34,6 +34,7 @@ import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { Collections } from "../collections/collections.ts";
 import { HashFields, type HashLink } from "../collections/hash-fields.ts";
+import { CustomerPlans } from "../rules/customer-plans.ts";
 import { Periods } from "../rules/periods.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
@@ -121,6 +122,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly removals: Removals;
   readonly rules: RuleTable;
   readonly keyRules: KeyRules;
+  readonly plans: CustomerPlans;
   readonly tracker: ChangeTracker;
   readonly collections: Collections;
   readonly fields: HashFields;
@@ -144,7 +146,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   constructor(seed: number, writer: ByteWriter, sum: HashSum, shard: DrainClock & { readonly featureLevel: number }) {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.keyRules = new KeyRules(this, this.#table);
-    this.rules = new RuleTable(sum, this.keyRules);
+    this.plans = new CustomerPlans(this, this.#table);
+    this.rules = new RuleTable(sum, this.keyRules, this.plans);
     this.#words = this.#table.entries;
     this.#writer = writer;
     this.#sum = sum;
@@ -444,6 +447,11 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? null : this.#reserved.limit(id, end, null);
   }
 
+  /** Returns what transactions and holds have reserved towards one end. It may have more than 64 bits. */
+  reservedSum(id: number, end: BoundEnd): number | bigint {
+    return (this.#words.word(id, fieldFlags) & hasReserved) === 0 ? 0 : this.#reserved.sum(id, end);
+  }
+
   /** Returns the bound in force at one end. Null if there is none. */
   bound(id: number, end: BoundEnd): Int64 | null {
     const rule = this.ruleOf(id);
@@ -597,7 +605,12 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
     const holds = this.#held.holds(id);
     if (holds > 0)
-      this.outliving.change({ database: this.database(id), key: this.key(id) }, this.#held.mark(id), holds);
+      this.outliving.change(
+        { database: this.database(id), key: this.key(id) },
+        this.#held.mark(id),
+        holds,
+        this.#held.sum(id, maximumEnd),
+      );
     for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
     this.#held.clear(id);
     this.grants.dropHolds(id);

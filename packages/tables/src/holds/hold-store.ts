@@ -43,8 +43,10 @@ import {
 } from "./hold.ts";
 import { HoldSummaries } from "./hold-summaries.ts";
 import { HoldsByMark } from "./holds-by-mark.ts";
+import { lapsePass } from "./lapse.ts";
 import { LostNames } from "./lost-names.ts";
 import { mergeHolds, splitHolds } from "./moved-holds.ts";
+import { planHoldOf } from "./pass.ts";
 import { type Receipt, receiptCodec } from "./receipt.ts";
 
 /** First byte of its keys in the store. */
@@ -149,7 +151,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Counts an entry that is added or removed. */
   #count(id: number, sign: 1 | -1): void {
-    const parts = this.briefName(id)[0] === partMark ? sign : 0;
+    const name = this.briefName(id);
+    const parts = name[0] === partMark && planHoldOf(name) !== "pass" ? sign : 0;
     this.#size += sign;
     this.#partCount += parts;
     if (!this.isImported(id)) return;
@@ -422,19 +425,19 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return count;
   }
 
-  /** `sum` is what the hold has of the portion's counter, or 0 if another portion stands for that. Returns 0 if it is gone. */
-  #changePortion(change: Change, key: Uint8Array, portion: Portion, sum: Int64, found?: number): 0 | 1 {
+  /** `sum` is what the hold has of the portion's counter, or null if another portion stands for that. Returns 0 if it is gone. */
+  #changePortion(change: Change, key: Uint8Array, portion: Portion, sum: Int64 | null, found?: number): 0 | 1 {
     const counters = this.#counters;
     const { database, expiresAtMs, sign } = change;
     const { delta, mark } = portion;
     const counter = mark === null ? counters.find(database, key) : (found ?? this.counterOf(database, key, portion));
     if (mark !== null && counter < 0) {
       // A name that a flush has lost has no real mark.
-      if (sum !== 0 && mark.lsn > 0) counters.outliving.change({ database, key }, mark, sign);
+      if (sum !== null && mark.lsn > 0) counters.outliving.change({ database, key }, mark, sign, sum);
       return 0;
     }
-    if (sum !== 0 && mark === null) counters.heldNames.change({ database, key }, sum, sign, expiresAtMs);
-    else if (sum !== 0) counters.changeHeld(counter, sum, sign, expiresAtMs);
+    if (sum !== null && mark === null) counters.heldNames.change({ database, key }, sum, sign, expiresAtMs);
+    else if (sum !== null) counters.changeHeld(counter, sum, sign, expiresAtMs);
     if (change.tellsGrants && counter >= 0 && delta < 0)
       counters.grants.changeHeld(counter, delta, sign, portion.afterGrant);
     return 1;
@@ -565,6 +568,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
       context.stayed++;
       return this.expiry.setAside(id);
     }
+    if (planHoldOf(this.briefName(id)) === "pass")
+      return lapsePass(this.#counters, this, id, this.expiresAtMs(id), context);
     const endedAtMs = this.expiresAtMs(id) + (context.clockMs - context.logTimeMs);
     this.expire(id, endedAtMs, context);
   }
@@ -785,11 +790,11 @@ interface Change {
   readonly tellsGrants: boolean;
 }
 
-/** Returns the sum of the portions that have the mark of this one, if it is the first of them; otherwise 0. */
-function sumAt(portions: readonly Portion[], portion: Portion): Int64 {
+/** Returns the sum of the portions that have the mark of this one, if it is the first of them; otherwise null. */
+function sumAt(portions: readonly Portion[], portion: Portion): Int64 | null {
   const { mark } = portion;
   const alike = portions.filter((each) =>
     mark === null ? each.mark === null : each.mark && samePosition(each.mark, mark),
   );
-  return alike[0] === portion ? alike.reduce<Int64>((sum, { delta }) => int64Add(sum, delta) as Int64, 0) : 0;
+  return alike[0] === portion ? alike.reduce<Int64>((sum, { delta }) => int64Add(sum, delta) as Int64, 0) : null;
 }

@@ -186,6 +186,8 @@ export interface HoldContent {
   readonly amounts: readonly HeldAmount[];
   /** Null if all counters of the hold are on the shard of its id. */
   readonly spread: Spread | null;
+  /** The encoded pass, if the hold is one (pass.ts). Its amounts may be 0, and change. */
+  readonly pass?: Uint8Array | undefined;
 }
 
 /**
@@ -280,6 +282,12 @@ export const holdContentCodec: Codec<HoldContent> = codec.struct<HoldContent>({
   ),
   owner: bytesOrNull,
   spread: spreadCodec<unknown>({}),
+  // A content is the last thing in its entry.
+  pass: {
+    bytesMin: 0,
+    write: (writer, pass) => pass && writer.bytesWithLength(pass),
+    read: (reader) => (reader.remaining > 0 ? reader.bytes() : undefined),
+  },
 });
 
 /**

@@ -79,6 +79,8 @@ export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRu
     warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
     warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,
     times: inherited.times,
+    book: inherited.book,
+    planned: inherited.planned,
     namesMaximum: inherited.namesMaximum || own.maximum !== undefined,
     sources: inherited.sources,
   };

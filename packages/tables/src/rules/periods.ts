@@ -54,7 +54,7 @@ export class Periods {
   /** Like {@link Periods.timesFor}, for entry `id` of the counters. */
   timesOf(id: number): WindowTimes | null {
     const [{ times }, database] = [this.#entries.ruleOf(id), this.#table.space(id)];
-    if (times === null || !this.#prefixLengths.has(database)) return times;
+    if (times === null || times.followsPeriod === false || !this.#prefixLengths.has(database)) return times;
     return this.#timesIn(this.followedBy(database, this.#table.key(id), times)) ?? times;
   }
 
@@ -72,6 +72,7 @@ export class Periods {
    */
   follows(database: number, ofRule: WindowTimes, meantForMs: number | undefined, customer: () => Uint8Array): boolean {
     if (ofRule.window.fromFirstUse === true) return false;
+    if (ofRule.followsPeriod !== undefined) return ofRule.followsPeriod;
     const lengthMs = lengthMsOf(ofRule.window);
     if (2 * lengthMs > (meantForMs ?? 0)) return true;
     const { times } = this.#entries.rules.inherited(database, prefixOfCustomer(customer()));

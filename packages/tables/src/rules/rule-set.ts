@@ -7,12 +7,16 @@
 import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
 import { clientKeyOf, databaseEnd, firstFieldDatabase } from "../common/field-name.ts";
 import { beginsWith, compareBytes } from "../common/store-key.ts";
+import { Book, type PlannedCounters } from "./book.ts";
 import { type Rule, type RuleList, type RuleProperties, rulesMax } from "./rule.ts";
 import { haveSameChanges, isSameWindow, replaceWindow, type Window, WindowTimes } from "./window.ts";
 
 /** The resolved properties for all keys with the same longest prefix. */
-export interface EffectiveRule extends Required<RuleProperties> {
+export interface EffectiveRule extends Required<Omit<RuleProperties, "plans">> {
   readonly times: WindowTimes | null;
+  /** The plans of this prefix or a shorter one, and the limit of theirs that these keys count for. */
+  readonly book: Book | null;
+  readonly planned: PlannedCounters | null;
   /** True if a rule says `MAX`, even `MAX NONE`. */
   readonly namesMaximum: boolean;
   /** The prefix from which each property comes, unless the rule of the key itself has it. */
@@ -32,6 +36,8 @@ export const noRule: EffectiveRule = {
   warnBelow: null,
   warnAbove: null,
   times: null,
+  book: null,
+  planned: null,
   namesMaximum: false,
   sources: {},
 };
@@ -120,7 +126,7 @@ export class RuleSet {
   }
 }
 
-function ruleOfFields(rule: Rule): Rule {
+function ruleOfFields({ plans: _, ...rule }: Rule): Rule {
   return { ...rule, ...(rule.window && { window: null }), ...(rule.rate && { rate: null }) };
 }
 
@@ -145,6 +151,7 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
     const rule = one.ruleFor(database, prefix);
     const otherRule = other.ruleFor(database, prefix);
     if ((rule.rate === null) !== (otherRule.rate === null)) return false;
+    if (rule.times?.followsPeriod !== otherRule.times?.followsPeriod) return false;
     return rule.onlyUp === otherRule.onlyUp && isSameWindow(rule.window, otherRule.window);
   });
 }
@@ -153,8 +160,19 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
 export function keepSameWindows(one: RuleSet, other: RuleSet): boolean {
   return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
     const [rule, otherRule] = [one.ruleFor(database, prefix), other.ruleFor(database, prefix)];
-    return rule.keep === otherRule.keep && (rule.keep === null || rule.maximum === otherRule.maximum);
+    return rule.keep === otherRule.keep && (rule.keep === null || maximaOf(rule) === maximaOf(otherRule));
   });
+}
+
+/** Returns a text that differs if some key under the rule has another maximum. */
+function maximaOf({ maximum, planned }: EffectiveRule): string {
+  if (planned === null) return `${maximum}`;
+  const { book, limit } = planned;
+  const ofPlans = [book.shared, ...book.plans.values()].map(({ name, termsByLimit }) => {
+    const terms = termsByLimit.get(limit.number);
+    return `${name} ${terms?.size} ${terms?.paidMax}`;
+  });
+  return [maximum, book.defaultPlan?.name, ...ofPlans].join();
 }
 
 /**
@@ -200,6 +218,9 @@ function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
   const window = rule.window?.forgottenAtMs === undefined ? rule.window : null;
   const own = Object.keys(noRule).filter((name) => rule[name as keyof RuleProperties] !== undefined);
   const rate = rule.rate === undefined ? shorter.rate : rule.rate;
+  const book = rule.plans === undefined ? shorter.book : new Book(rule.prefix, rule.plans);
+  const planned = book?.countersAt(rule.prefix) ?? shorter.planned;
+  const times = window && new WindowTimes(window, planned?.part === "refused" ? false : planned?.limit.followsPeriod);
   const inheritedMaximum = shorter.namesMaximum ? shorter.maximum : (rate?.amount ?? null);
   return {
     minimum: rule.minimum === undefined ? shorter.minimum : rule.minimum,
@@ -213,7 +234,9 @@ function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
     keep: rule.keep === undefined ? shorter.keep : rule.keep,
     warnBelow: rule.warnBelow === undefined ? shorter.warnBelow : rule.warnBelow,
     warnAbove: rule.warnAbove === undefined ? shorter.warnAbove : rule.warnAbove,
-    times: window === undefined ? shorter.times : window === null ? null : new WindowTimes(window),
+    times: times === undefined ? shorter.times : times,
+    book,
+    planned,
     namesMaximum: shorter.namesMaximum || rule.maximum !== undefined,
     sources: { ...shorter.sources, ...Object.fromEntries(own.map((name) => [name, rule])) },
   };

@@ -4,6 +4,7 @@
  * A counter's rule is looked up once, and cached in a column until the list changes. The whole column is then dropped,
  * so no record has to visit all keys. The column is not stored, because it is derived from the keys and the list.
  */
+import type { CustomerPlans } from "./customer-plans.ts";
 import type { KeyRules } from "./key-rules.ts";
 import { type ByteReader, ByteWriter, codec, lsn } from "@quipu/core";
 import { positionCodec, systemDatabase } from "../common/codec-fields.ts";
@@ -58,6 +59,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly idLimit: number = 1;
   readonly tracker: ChangeTracker;
   readonly #keyRules: KeyRules;
+  readonly #plans: CustomerPlans;
   /** The rules as they were given. */
   given: RuleSet = new RuleSet({ version: 0, rules: [] });
   /** See {@link rulesInForce}. */
@@ -82,8 +84,9 @@ export class RuleTable implements StateTable, TrackedEntries {
    */
   #known = new Uint8Column();
 
-  constructor(sum: HashSum, keyRules: KeyRules) {
+  constructor(sum: HashSum, keyRules: KeyRules, plans: CustomerPlans) {
     this.#keyRules = keyRules;
+    this.#plans = plans;
     this.tracker = new ChangeTracker(this, sum);
   }
 
@@ -148,10 +151,16 @@ export class RuleTable implements StateTable, TrackedEntries {
     return bornAtMs < untilMs && bornAtMs <= logTimeMs - Math.min(defaultMs, shortestMs);
   }
 
-  /** Returns what holds for a key, by its own rule and those of its prefixes. The key need not exist. */
+  /** Returns what holds for a key, by its own rule, its customer's plan and its prefixes. The key need not exist. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
-    const rule = this.inherited(database, bytes, start, end);
+    const rule = this.withoutKeyRule(database, bytes, start, end);
     return this.#keyRules.has(database) ? this.#keyRules.find(rule, database, bytes, start, end) : rule;
+  }
+
+  /** Returns what the prefixes of a key and the plan of its customer say. */
+  withoutKeyRule(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
+    const inherited = this.inherited(database, bytes, start, end);
+    return inherited.planned === null ? inherited : this.#plans.find(inherited, database, bytes, start, end);
   }
 
   /** Returns what the prefixes of a key say. */
@@ -161,7 +170,8 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** Returns the rule for entry `id` of the counters. */
   of(id: number, database: number, counters: ByteTable): EffectiveRule {
-    const rule = this.#inheritedBy(id, database, counters);
+    const inherited = this.#inheritedBy(id, database, counters);
+    const rule = inherited.planned === null ? inherited : this.#plans.of(inherited, id);
     return this.#keyRules.has(database) ? this.#keyRules.of(rule, id) : rule;
   }
 
@@ -306,7 +316,7 @@ export class RuleTable implements StateTable, TrackedEntries {
    * one was recovered meanwhile; then the newer list counts.
    */
   #import(reader: ByteReader): void {
-    const other = new RuleTable(new HashSum(), this.#keyRules);
+    const other = new RuleTable(new HashSum(), this.#keyRules, this.#plans);
     other.load(0, this.storeKey(), reader);
     this.tracker.beforeChange(0);
     const earlier = [this.#before, other.#before].filter(({ untilMs }) => untilMs > 0);

@@ -2,6 +2,7 @@
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
 import { databaseCodec, int64OrNull } from "../common/codec-fields.ts";
 import type { Database } from "../common/keys.ts";
+import { type PlanBook, planBookCodec } from "./plans.ts";
 import { type Rate, rateCodec } from "./rate.ts";
 import { type WarningLevel, warningLevelCodec } from "./warning-level.ts";
 import { readWindow, type Window, writeWindow } from "./window.ts";
@@ -28,6 +29,8 @@ export interface RuleProperties {
   /** The thresholds of warnings, at either end. */
   readonly warnBelow?: WarningLevel | null;
   readonly warnAbove?: WarningLevel | null;
+  /** The plans of the customers with exactly this prefix. The counters of their limits have longer ones. */
+  readonly plans?: PlanBook;
 }
 
 export interface Rule extends RuleProperties {
@@ -76,6 +79,7 @@ const properties: { readonly [Name in keyof RuleProperties]-?: Property<Required
   warnAbove: [9, warning],
   keep: [10, numberOrNull],
   rate: [11, codec.nullable(rateCodec)],
+  plans: [12, planBookCodec],
 };
 
 const names = Object.keys(properties) as (keyof RuleProperties)[];

@@ -84,12 +84,15 @@ const noSpan: Span = { startMs: 0, endMs: 0 };
  */
 export class WindowTimes {
   readonly window: Window;
+  /** Set for the limits of plans, which say whether the period of a customer replaces these windows. */
+  readonly followsPeriod: boolean | undefined;
   #last = noSpan;
   #other = noSpan;
   readonly #lastAfter = { timeMs: -1, count: -1, endMs: 0 };
 
-  constructor(window: Window) {
+  constructor(window: Window, followsPeriod?: boolean) {
     this.window = window;
+    this.followsPeriod = followsPeriod;
   }
 
   /** With `fromFirstUse`, returns the window of a counter that is created at this time. */

@@ -1,5 +1,6 @@
 /** The table of all commands, and how to find one by the words of a client. */
 import { customerCommands } from "./customers.ts";
+import { passCommands } from "./passes.ts";
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import {
   type CommandArguments,
@@ -62,6 +63,7 @@ const byName = new Map<string, CommandEntry>(
     ...ruleCommands,
     ...keyRuleCommands,
     ...customerCommands,
+    ...passCommands,
     ...historyCommands,
     ...holdInfoCommands,
     ...eventCommands,

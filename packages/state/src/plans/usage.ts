@@ -1,0 +1,128 @@
+/** Books usage on the counters of a limit. Nothing here refuses: the work is admitted, or done already. */
+import { isClosed, listGrants, sumLeft } from "@quipu/tables/counters/grant-list";
+import type { Portion } from "@quipu/tables/holds/hold";
+import type { Pass, PassLimit, PassMeter } from "@quipu/tables/holds/pass";
+import { oldestOf, sumOf } from "@quipu/tables/holds/reserve";
+import { drainedIn } from "@quipu/tables/rules/rate";
+import type { Account, Reading } from "./account.ts";
+import type { Beyond, Gauge } from "./gauge.ts";
+import { named } from "./request.ts";
+
+export const noMeter: Omit<PassMeter, "name"> = { known: 0, first: 0, estimate: 0, used: 0 };
+
+export const meterOf = ({ limit }: Gauge, meters: readonly PassMeter[]): Omit<PassMeter, "name"> =>
+  named(meters, limit.meterBytes) ?? noMeter;
+
+/** Books what an admission knows, and returns the limit as its pass remembers it. Late usage skips rates. */
+export function bookAdmission(
+  account: Account,
+  gauge: Gauge,
+  meters: readonly PassMeter[],
+  isLate: boolean,
+): PassLimit {
+  const { counter, beyond } = gauge;
+  const { known, first } = meterOf(gauge, meters);
+  const [valueBefore, paidBefore] = [counter.value, beyond?.paid.value ?? 0];
+  if (beyond !== undefined) bookAllowance(account, gauge, beyond, known, 0);
+  else if (gauge.limit.kind === "quota") account.add(counter, known);
+  else if (!isLate) account.add(counter, known + first);
+  const { limit, size, paidMax, usesCredit, isEnforced } = gauge.terms;
+  const included = beyond === undefined ? 0 : counter.value - valueBefore;
+  const paid = (beyond?.paid.value ?? 0) - paidBefore;
+  return { limit, size, paidMax, usesCredit, isEnforced, windowEndMs: counter.endMs, included, paid };
+}
+
+/** Books the increase from the totals of a pass to `meters`. */
+export function bookReport(account: Account, gauge: Gauge, pass: Pass, meters: readonly PassMeter[]): void {
+  const { counter, beyond, own } = gauge;
+  const { first, used: before } = meterOf(gauge, pass.meters);
+  const { used } = meterOf(gauge, meters);
+  if (used <= before) return;
+  const estimated = Math.min(used - before, Number(own?.delta ?? 0));
+  if (beyond !== undefined) return bookAllowance(account, gauge, beyond, used - before, estimated);
+  if (gauge.limit.kind === "rate") {
+    if (!pass.isLate) account.add(counter, Math.max(used, first) - Math.max(before, first));
+    return;
+  }
+  // As with any hold, what was held counts for the window that admitted it.
+  const past = gauge.leftBehind < 0 ? 0 : estimated;
+  if (past > 0 && own?.mark)
+    account.state.counters.windows.book({ database: account.database, key: own.key }, own.mark, past);
+  gauge.leftBehind -= past;
+  account.add(counter, used - before - past);
+}
+
+/**
+ * Books to the allowance, then to credit, and the rest as debt. The estimates of other passes don't count, so the order in
+ * which they end changes no total. `estimated` is the part that was held.
+ */
+function bookAllowance(account: Account, gauge: Gauge, beyond: Beyond, amount: number, estimated: number): void {
+  const { counter, terms } = gauge;
+  const included = terms.size === null ? amount : Math.max(0, Math.min(amount, terms.size - counter.value));
+  const rest = amount - included;
+  account.add(counter, included);
+  if (rest === 0) return;
+  const { credit, reserve } = beyond;
+  let paid = 0;
+  if (credit !== undefined && terms.usesCredit) {
+    const [drawn, portions] = oldestOf(reserve.portions, Math.min(rest, estimated));
+    const spendable = credit.value - beyond.floor - keptForOthers(account, credit, drawn);
+    paid = Math.max(0, Math.min(rest, spendable, beyond.paidMax - beyond.paid.value));
+    spend(account, credit, rest, drawn);
+    beyond.reserve = { ...reserve, portions };
+  }
+  addToPart(account, counter, beyond.paid, paid);
+  addToPart(account, counter, beyond.debt, rest - paid);
+}
+
+/** Returns the part of the credit that ended grants keep for holds, and that these portions cannot spend. */
+function keptForOthers({ state: { counters } }: Account, { id }: Reading, drawn: readonly Portion[]): number {
+  if (id < 0 || counters.grants.lastClosed(id) === 0) return 0;
+  const own = sumOf(drawn.filter(({ afterGrant }) => counters.grants.keepsClosed(id, afterGrant)));
+  return Math.max(0, sumLeft(listGrants(counters.grants.get(id)), isClosed) - own);
+}
+
+/** Takes from the credit, also below its minimum, where the next grant pays it first. */
+function spend(account: Account, credit: Reading, amount: number, drawn: readonly Portion[]): void {
+  const { counters } = account.state;
+  const { id } = credit;
+  const spendsEnded = id >= 0 && drawn[0] !== undefined && counters.grants.keepsClosed(id, drawn[0].afterGrant);
+  const grants = spendsEnded ? counters.grants.afterSettling(id, -amount, drawn) : undefined;
+  account.add(credit, -amount);
+  if (grants !== undefined) counters.setGrants(id, grants);
+}
+
+/** The parts of a period end together, also if its window has begun at first use. */
+function addToPart(account: Account, included: Reading, part: Reading, amount: number): void {
+  if (amount > 0 && part.id < 0 && part.period === undefined) {
+    account.ensure(included);
+    const id = account.ensure(part);
+    if (included.endMs > 0 && part.endMs !== included.endMs) account.state.counters.setExpiry(id, included.endMs);
+  }
+  account.add(part, amount);
+}
+
+/** Gives a rate back what a pass has booked and not used, less all that has drained since. */
+export function refundRate(account: Account, { counter }: Gauge, pass: Pass, unused: number): void {
+  const { rate } = counter.rule;
+  if (rate === null || pass.isLate || unused <= 0) return;
+  const refund = Math.min(unused - drainedIn(rate, account.nowMs - pass.bookedAtMs), counter.value);
+  if (refund > 0) account.add(counter, -refund);
+}
+
+/** Takes back what an admission has booked, unless its window has ended. */
+export function undoAdmission(account: Account, gauge: Gauge, pass: Pass): void {
+  const { counter, beyond, limit } = gauge;
+  const { known, first } = meterOf(gauge, pass.meters);
+  if (limit.kind === "rate") return refundRate(account, gauge, pass, known + first);
+  const admitted = pass.limits.find((each) => each.limit === limit.number) as PassLimit;
+  if (known === 0 || counter.id < 0 || counter.endMs !== admitted.windowEndMs) return;
+  const takeBack = (reading: Reading, amount: number): void =>
+    account.add(reading, -Math.max(0, Math.min(amount, reading.value)));
+  if (beyond === undefined) return takeBack(counter, known);
+  const rest = known - admitted.included;
+  takeBack(counter, admitted.included);
+  takeBack(beyond.paid, admitted.paid);
+  takeBack(beyond.debt, rest - admitted.paid);
+  if (beyond.credit !== undefined && admitted.usesCredit) account.add(beyond.credit, rest);
+}
