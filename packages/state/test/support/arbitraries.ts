@@ -14,6 +14,7 @@ import { anyBytes, anyCount, anyInt64, bytesOf, epochMs, type Fields, tameFields
 import { hashReads, hashWrites } from "./hash-operations.ts";
 import { addWithin, throttles } from "./limiter-arbitraries.ts";
 import { condition, lockReads, locks } from "./lock-arbitraries.ts";
+import { anyPlanOperation } from "./plan-arbitraries.ts";
 import { scriptReads, scripts } from "./script-arbitraries.ts";
 import { setReads, setWrites } from "./set-operations.ts";
 
@@ -455,6 +456,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 1, arbitrary: anySplit },
   { weight: 2, arbitrary: anyStep },
   { weight: 4, arbitrary: anyOperation },
+  { weight: 1, arbitrary: anyPlanOperation },
   { weight: 1, arbitrary: tameEndSessions },
   { weight: 1, arbitrary: transaction(wildFields) },
   { weight: 1, arbitrary: once(wildFields, { id: anyBytes, retentionMs: anyCount, bornAtMs: orNull(anyCount) }) },
