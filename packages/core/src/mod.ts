@@ -14,6 +14,7 @@ export {
   type ShownLimit,
   type Verdict,
 } from "./decision-headers.ts";
+export { csvText, csvTime, formulaStart, usageCsvEnd, usageCsvHeader, usageCsvRow, type UsageRow } from "./csv.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export {
   engineDescriptions,
@@ -80,6 +81,15 @@ export {
   type Network,
   type Stage,
 } from "./ports.ts";
+export type {
+  LimitDefinition,
+  PlanAmount,
+  PlanChange,
+  PlanChanges,
+  PlanDefinition,
+  PlanPeriod,
+  PlansFile,
+} from "./plans-file.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
 export {
@@ -99,6 +109,7 @@ export {
   type ResultName,
 } from "./results.ts";
 export { onceUnlessFailed, Serial } from "./serial.ts";
+export { suggestion } from "./suggest.ts";
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
 export { readTwoCopies, type TwoCopies, twoCopiesOf } from "./two-copies.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";

@@ -25,6 +25,13 @@ export const resultFields = {
   keyWindows: ["key", "sinceMs", "windows"],
   /** One window. `state` is open, closed or final. The ids of up to ten of the `holds` that keep it from being final follow. */
   listedWindow: ["startMs", "endMs", "used", "limit", "state", "holds"],
+  /** One item of a scan for usage. `key` is that of the allowance's included part, and `periods` an array of `periodUsage`. */
+  allowanceUsage: ["key", "limit", "periods"],
+  periodUsage: ["startMs", "endMs", "included", "paid", "debt", "isFinal"],
+  /** One row of Q.USAGE. `isFinal` is 0 or 1. */
+  usage: ["customer", "limit", "startMs", "endMs", "included", "paid", "debt", "isFinal"],
+  /** One row of Q.PLANS REFUSED. */
+  wouldHaveRefused: ["customer", "limit", "count"],
   /** Q.PERIOD and Q.NEWPERIOD: the customer's current window. `isNew` is 0 if nothing has changed. */
   period: ["isNew", "startMs", "endMs"],
   /** Q.CUSTOMER. `periodOf` is the customer whose period is shown; without one, the first four are nil. `keys` is an array. */

@@ -72,7 +72,15 @@ export { commandOf } from "./router/reach.ts";
 export { Router } from "./router/router.ts";
 export type { Coverage, KeyListing } from "./router/whole-operations.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
-export { changeRules, finishRules, missingRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
+export {
+  changeRules,
+  finishRules,
+  missingRules,
+  readRules,
+  type RulesPort,
+  searchEveryShard,
+  searchHere,
+} from "./rules/change-rules.ts";
 export { BlobCheckpoints } from "./snapshot/blob-checkpoints.ts";
 export { CheckpointLink } from "./snapshot/checkpoint-link.ts";
 export {

@@ -120,6 +120,20 @@ export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/
 export { isCustomerName, prefixOfCustomer } from "@quipu/tables/common/customer-name";
 export { type Period, windowOfPeriod } from "@quipu/tables/rules/period";
 export { offsetsOf, type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
+export {
+  firstMondayMs,
+  formatDuration,
+  localAnchorOf,
+  namedLengths,
+  parseDuration,
+  parseRate,
+  parseWindowWords,
+  rateText,
+  windowMeant,
+  type WindowWords,
+  withLaterOffsets,
+  type Zones,
+} from "@quipu/tables/rules/words";
 export { isWarningLevel, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { isRate, type Rate } from "@quipu/tables/rules/rate";
 export { RuleSet } from "@quipu/tables/rules/rule-set";
@@ -199,3 +213,7 @@ export {
 export { needsShared } from "./plans/head.ts";
 export type { Admit, Demand, Report } from "./plans/request.ts";
 export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";
+export { type CheckedPlans, checkPlans, plansFileBytesMax, prefixOfPlans } from "./book/check-plans.ts";
+export { bookAt, compilePlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
+export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";
+export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";

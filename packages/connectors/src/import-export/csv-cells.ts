@@ -2,8 +2,8 @@
  * Converts between text and the cells of a CSV file, which spreadsheets read and write. Text that a spreadsheet would run
  * as a formula, or that could be a spreadsheet's slip, is marked with an apostrophe.
  */
+import { formulaStart } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import { formulaStart } from "quipudb/http/windows-csv";
 import { integerOf, shownText } from "./entry.ts";
 import { LineProblem } from "./file-record.ts";
 

@@ -1,5 +1,5 @@
 /** Reads the values of settings into a {@link Configuration}, and refuses combinations that make no sense. */
-import { invalidConfiguration, isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
+import { invalidConfiguration, isLoopback, type PeerAddress, QuipuError, suggestion } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type ClusterSettings, clusterSecrets } from "./cluster-settings.ts";
@@ -16,7 +16,6 @@ import {
   type SettingValues,
   variableOf,
 } from "./settings.ts";
-import { suggestion } from "./suggest.ts";
 import { parseToken, parseWebhookSecrets, replicaCount } from "./value-types.ts";
 
 /** The distances of the default ports from the RESP port. A second server on a machine needs only `--resp-port`. */

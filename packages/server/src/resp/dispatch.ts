@@ -2,6 +2,7 @@
  * Runs every command that does not take the fast path. It finds the command, checks it in the order of Redis
  * (existence, arity, authentication, MULTI), and then submits, answers or queues it.
  */
+import { suggestion } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import {
   type CommandArguments,
@@ -16,7 +17,6 @@ import {
   wrongArity,
 } from "@quipu/state/redis";
 import { requestWordsMax } from "../common/limits.ts";
-import { suggestion } from "../config/suggest.ts";
 import { hostFor } from "./base/cluster-replies.ts";
 import type { CommandRow } from "./base/statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";

@@ -5,7 +5,7 @@
 import { type Frozen, QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { changeRules, presentMsOf, type RulesPort } from "@quipu/shard";
-import type { Rule, RuleProperties } from "@quipu/state";
+import { keepingPlans, type Rule, type RuleProperties } from "@quipu/state";
 import { Refusal } from "@quipu/state/redis";
 import { z } from "zod";
 import { checkPrefix, levelText, readRuleWords, ruleText, wordsOfRule } from "./rule-words.ts";
@@ -116,7 +116,7 @@ export async function applyRules(
       const name = decodeUtf8(prefix);
       return !wanted.has(name) && (prune === undefined || !name.startsWith(prune));
     };
-    const next = [...present.filter(stays), ...wanted.values()];
+    const next = keepingPlans(present, [...present.filter(stays), ...wanted.values()]);
     differences = differencesOf(present, next);
     return differences.length === 0 ? present : next;
   };

@@ -2,19 +2,24 @@
 import { type Int64, int64Format } from "@quipu/core";
 import {
   bookLimits,
-  isRate,
+  firstMondayMs,
   isWarningLevel,
   type KeyRuleChange,
+  localAnchorOf,
+  namedLengths,
+  parseWindowWords,
   type Period,
-  type Rate,
   retentionMsMax,
   type RuleProperties,
   type WarningLevel,
   type Window,
+  windowMeant,
+  type WindowWords,
+  withLaterOffsets,
 } from "@quipu/state";
 import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
-import { formatDuration, isBeyondMonth, parseDuration } from "./durations.ts";
-import { isZone, rulesOfZone, zoneOffsets } from "./zones.ts";
+import { formatDuration, parseDuration } from "./durations.ts";
+import { rulesOfZone, zones } from "./zones.ts";
 
 const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 
@@ -198,14 +203,15 @@ function periodsAt(args: CommandArguments, index: number): number {
 export function readPeriodWords(args: CommandArguments, from: number): Period {
   const { words: given, next } = keywordAt(args, from) === "EVERY" ? windowAt(args, from) : { words: null, next: from };
   if (given === null || next < args.length) throw new Refusal("ERR expected EVERY window [ZONE zone] [FROM date]");
-  if (isFirstUse(given)) throw new Refusal("ERR a billing period begins on a date, not at first use");
-  const parsed = parseWords(given);
+  if (given.from?.toLowerCase() === "first-use")
+    throw new Refusal("ERR a billing period begins on a date, not at first use");
+  const parsed = parseWindowWords(given, zones);
   if (typeof parsed === "string") throw new Refusal(`ERR ${parsed}`);
-  const { length, zone, localMs } = parsed;
-  if (length.unit !== "ms") {
+  const { unit, count, zone, localMs } = parsed;
+  if (unit !== "ms") {
     return {
-      unit: length.unit,
-      count: length.count,
+      unit,
+      count,
       anchorMs: localMs,
       zone,
       // Computed when the command is encoded, which is after the check of its user's rights.
@@ -214,8 +220,8 @@ export function readPeriodWords(args: CommandArguments, from: number): Period {
       },
     };
   }
-  const { anchorMs, offsets } = fixedWindow(parsed, localMs);
-  return { ...length, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
+  const { anchorMs, offsets } = windowMeant(parsed, localMs, zones);
+  return { unit, count, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
 }
 
 /** Parses `EVERY window [ZONE zone] [FROM date]` at `index`. `next` is the index after it. */
@@ -280,138 +286,18 @@ export function wordsOfRule(properties: RuleProperties): readonly string[] {
   return [...others, ...every, ...wordsOfWarnings(properties)];
 }
 
-// Parses and formats a rate: `600/minute`, `5/10s`.
-
-const intervalsMs = new Map([
-  ["second", 1_000],
-  ["minute", 60_000],
-  ["hour", 3_600_000],
-  ["day", 86_400_000],
-  ["week", 7 * 86_400_000],
-]);
-
-/** Returns the rate, or an error text. */
-export function parseRate(text: string): Rate | string {
-  const [, amount, interval = ""] = /^(\d{1,16})\/(.+)$/.exec(text.toLowerCase()) ?? [];
-  const rate = { amount: Number(amount), intervalMs: intervalsMs.get(interval) ?? parseDuration(interval) ?? 0 };
-  if (isRate(rate)) return rate;
-  return `${text} is not a rate; use an amount of at least 1 per second, minute, hour, day, week, or duration of up to 31d, such as 600/minute or 5/10s`;
-}
-
-export function rateText({ amount, intervalMs }: Rate): string {
-  return `${amount}/${[...intervalsMs].find(([, ms]) => ms === intervalMs)?.[0] ?? formatDuration(intervalMs)}`;
-}
-
 // Parses and formats the window of a rule: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`.
-
-export interface WindowWords {
-  readonly every: string;
-  readonly zone?: string | undefined;
-  readonly from?: string | undefined;
-}
-
-const dayMs = 86_400_000;
-const yearMs = 366 * dayMs;
-/**
- * The periods before and after now for which a rule stores the offsets of its zone. Nodes renew them when half of the
- * future period has passed.
- */
-const knownBehindMs: number = 2 * yearMs;
-const knownAheadMs: number = 10 * yearMs;
-const windowMsMin = 1_000;
-const windowMsMax = yearMs;
-
-type Length = Pick<Window, "unit" | "count">;
-
-const named: Readonly<Record<string, Length>> = {
-  minute: { unit: "ms", count: 60_000 },
-  hour: { unit: "ms", count: 3_600_000 },
-  day: { unit: "day", count: 1 },
-  week: { unit: "day", count: 7 },
-  month: { unit: "month", count: 1 },
-  quarter: { unit: "month", count: 3 },
-  year: { unit: "month", count: 12 },
-};
-
-/** Weeks begin on Monday. */
-const firstMondayMs = 4 * dayMs;
-
-interface ParsedWords {
-  readonly length: Length;
-  readonly zone: string;
-  /** The start of one window in local time, written as if it were UTC. */
-  readonly localMs: number;
-}
-
-function parseWords({ every, zone = "UTC", from }: WindowWords): ParsedWords | string {
-  const length = lengthOf(every.toLowerCase());
-  if (length === undefined) {
-    return `${every} is not a window; use minute, hour, day, week, month, quarter, year, or a duration from 1s to 366d such as 90s`;
-  }
-  if (!isZone(zone)) return `${zone} is not a time zone; use a name such as Europe/Berlin`;
-  const localMs =
-    from === undefined ? (length.count === 7 && length.unit === "day" ? firstMondayMs : 0) : parseDate(from);
-  if (localMs === undefined)
-    return `${from} is not a date; use local time without an offset, such as 2027-01-17 or 2027-01-17T06:00`;
-  return { length, zone, localMs };
-}
 
 /** Returns the window, or an error text. */
 export function parseWindow(given: WindowWords, nowMs: number): Window | string {
-  if (isFirstUse(given)) return firstUseWindow(given);
-  const parsed = parseWords(given);
-  if (typeof parsed === "string") return parsed;
-  const [{ length, zone, localMs }, knownUntilMs] = [parsed, nowMs + knownAheadMs];
-  if (length.unit === "ms") return fixedWindow(parsed, given.from === undefined ? nowMs : localMs);
-  return {
-    ...length,
-    anchorMs: localMs,
-    zone,
-    offsets: zoneOffsets(zone, nowMs - knownBehindMs, knownUntilMs),
-    knownUntilMs,
-  };
-}
-
-const isFirstUse = ({ from }: WindowWords): boolean => from?.toLowerCase() === "first-use";
-
-/** A window that begins at first use has a fixed length, so a day has 24 hours. */
-function firstUseWindow({ every, zone }: WindowWords): Window | string {
-  const parsed = parseWords({ every });
-  if (typeof parsed === "string") return parsed;
-  if (zone !== undefined) return "a window that begins at first use has no time zone";
-  const { unit, count } = parsed.length;
-  if (unit === "month") return `a window that begins at first use needs a fixed length such as 30d, not ${every}`;
-  const length = { unit: "ms", count: unit === "day" ? count * dayMs : count } as const;
-  return { ...fixedWindow({ length, zone: "UTC", localMs: 0 }, 0), fromFirstUse: true };
-}
-
-/** Windows of a fixed length are aligned with the zone's clock once, at `atMs`, and ignore later changes of its offset. */
-function fixedWindow({ length, zone, localMs }: ParsedWords, atMs: number): Window {
-  const offsetMs = zoneOffsets(zone, atMs, atMs)[0]?.offsetMs ?? 0;
-  const offsets = [{ fromMs: 0, offsetMs }];
-  return { ...length, anchorMs: localMs - offsetMs, zone, offsets, knownUntilMs: Number.MAX_SAFE_INTEGER };
-}
-
-function lengthOf(every: string): Length | undefined {
-  const known = named[every];
-  if (known !== undefined) return known;
-  const ms = parseDuration(every);
-  if (ms === undefined || ms < windowMsMin || ms > windowMsMax) return undefined;
-  return every.endsWith("d") ? { unit: "day", count: ms / dayMs } : { unit: "ms", count: ms };
-}
-
-function parseDate(text: string): number | undefined {
-  // Date.parse would take 24:00 for the next day.
-  const match = /^(\d{4}-\d\d-\d\d)(?:T(?!24)(\d\d:\d\d(?::\d\d)?))?$/i.exec(text);
-  if (match === null || isBeyondMonth(text)) return undefined;
-  const ms = Date.parse(`${match[1]}T${match[2] ?? "00:00"}Z`);
-  return Number.isNaN(ms) ? undefined : ms;
+  const meaning = parseWindowWords(given, zones);
+  return typeof meaning === "string" ? meaning : windowMeant(meaning, nowMs, zones);
 }
 
 export function windowText(window: Window): string {
-  const { unit, count, anchorMs, zone, offsets } = window;
-  const name = Object.entries(named).find(([, length]) => length.unit === unit && length.count === count)?.[0];
-  const localMs = unit === "ms" ? anchorMs + (offsets[0]?.offsetMs ?? 0) : anchorMs;
+  const { unit, count, zone } = window;
+  const name = [...namedLengths].find(([, length]) => length.unit === unit && length.count === count)?.[0];
+  const localMs = localAnchorOf(window);
   const isUsual = localMs === 0 || (name === "week" && localMs === firstMondayMs);
   const from = new Date(localMs)
     .toISOString()
@@ -424,7 +310,5 @@ export function windowText(window: Window): string {
 
 /** Returns the window with offsets for the coming years, or undefined if its offsets still reach far enough. */
 export function renewedWindow(window: Window, nowMs: number): Window | undefined {
-  if (window.knownUntilMs > nowMs + knownAheadMs / 2) return undefined;
-  const knownUntilMs = nowMs + knownAheadMs;
-  return { ...window, offsets: zoneOffsets(window.zone, nowMs - knownBehindMs, knownUntilMs), knownUntilMs };
+  return withLaterOffsets(window, nowMs, zones);
 }

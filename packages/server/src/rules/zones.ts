@@ -2,7 +2,9 @@
  * Reads the offsets of time zones from the tables of Node.js. Rules and periods store the result, so that all replicas use
  * the same offsets.
  */
-import { offsetsOf, type ZoneOffset, type ZoneRules, zoneRulesOf } from "@quipu/state";
+import { offsetsOf, type ZoneOffset, type ZoneRules, zoneRulesOf, type Zones } from "@quipu/state";
+
+export const zones: Zones = { isZone, zoneOffsets };
 
 /** The interval at which offsets are sampled. Some zones change their offset for only a month. */
 const stepMs = 7 * 86_400_000;

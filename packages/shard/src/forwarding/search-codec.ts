@@ -2,8 +2,10 @@
 import { type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
 import {
   type Breach,
+  type Census,
   type CountedUser,
   type KeyName,
+  type LoweredLimit,
   type Operation,
   operationCodec,
   outcomeCodec,
@@ -41,6 +43,7 @@ const rules = codec.mapped(
 
 const prefixes = codec.list(copiedBytes, itemsMax);
 const users = codec.list(codec.struct<CountedUser>({ name: textCodec, prefixes }), itemsMax);
+const lowered = codec.list(codec.struct<LoweredLimit>({ plan: varint, limit: varint, size: varint }), itemsMax);
 
 export const searchCodec: Codec<ShardSearch> = codec.union<ShardSearch>("type", {
   windows: [0, {}],
@@ -48,6 +51,7 @@ export const searchCodec: Codec<ShardSearch> = codec.union<ShardSearch>("type", 
   usage: [2, { resources: varint, users }],
   holds: [3, { prefixes, untilMs: varint }],
   rules: [4, {}],
+  customers: [5, { database: codec.u8, prefix: copiedBytes, claimed: prefixes, readsCounters: codec.flag, lowered }],
 });
 
 const value = codec.mapped(
@@ -70,7 +74,15 @@ const usage = codec.struct<Usage>(
   Object.fromEntries([...stateResources, "usedUpShares"].map((name) => [name, varint])) as codec.Fields<Usage>,
 );
 
-export const searchResultCodec: Codec<SearchResult> = codec.struct<SearchResult>({
+const census = codec.struct<Census>({
+  rulesVersion: varint,
+  plans: codec.list(codec.struct<Census["plans"][number]>({ plan: varint, customers: varint }), itemsMax),
+  unplanned: varint,
+  above: codec.list(varint, itemsMax),
+  obstacle: codec.nullable(copiedBytes),
+});
+
+const commonResult = codec.struct<Omit<SearchResult, "census">>({
   count: varint,
   examples: codec.list(
     codec.struct<Breach>({
@@ -87,3 +99,16 @@ export const searchResultCodec: Codec<SearchResult> = codec.struct<SearchResult>
   holds: codec.list(codec.struct<KeyName>({ database: codec.u8, key: copiedBytes }), itemsMax),
   rules: codec.nullable(rules),
 });
+
+/** It must end its message. A census follows only if there is one, so that version 1.0 can read the other results. */
+export const searchResultCodec: Codec<SearchResult> = {
+  bytesMin: commonResult.bytesMin,
+  write(writer, result) {
+    commonResult.write(writer, result);
+    if (result.census !== undefined) census.write(writer, result.census);
+  },
+  read(reader) {
+    const result = commonResult.read(reader);
+    return reader.remaining === 0 ? result : { ...result, census: census.read(reader) };
+  },
+};

@@ -7,8 +7,11 @@ import { type Clock, sleep } from "@quipu/core";
 import {
   type Breach,
   BreachSearch,
+  type Census,
+  type CensusRequest,
   type CountedUser,
   type CounterMachine,
+  CustomerSearch,
   HoldSearch,
   type KeyName,
   type Operation,
@@ -28,7 +31,9 @@ export type ShardSearch =
   /** Counts the resources that these users use. `resources` has the `resourceBits` of those to count. */
   | { readonly type: "usage"; readonly users: readonly CountedUser[]; readonly resources: number }
   /** Finds some open holds whose ids have these prefixes, and that were opened by `untilMs`. */
-  | { readonly type: "holds"; readonly prefixes: readonly Uint8Array[]; readonly untilMs: number };
+  | { readonly type: "holds"; readonly prefixes: readonly Uint8Array[]; readonly untilMs: number }
+  /** Counts the customers of the plans under a prefix. */
+  | ({ readonly type: "customers" } & CensusRequest);
 
 export interface SearchResult {
   readonly count: number;
@@ -39,6 +44,8 @@ export interface SearchResult {
   readonly holds: readonly KeyName[];
   /** For a `rules` search: the shard's list. */
   readonly rules: RuleList | null;
+  /** Only for a `customers` search. */
+  readonly census?: Census;
 }
 
 const nothing: SearchResult = { count: 0, examples: [], usage: [], holds: [], rules: null };
@@ -68,6 +75,11 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
     const holds = new HoldSearch(search.prefixes, search.untilMs);
     while (machine.search(holds)) await pause();
     return { ...nothing, holds: holds.found };
+  }
+  if (search.type === "customers") {
+    const customers = new CustomerSearch(search);
+    while (machine.search(customers)) await pause();
+    return { ...nothing, census: customers.census };
   }
   const windows = new WindowSearch();
   let count = 0;

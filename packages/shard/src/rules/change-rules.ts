@@ -11,6 +11,7 @@ import {
   firstBreaches,
   isTimeInDoubt,
   type Operation,
+  refuseHarmToPlans,
   type Rule,
   type RuleList,
   RuleSet,
@@ -28,6 +29,8 @@ export interface RuleChange {
   readonly force: boolean;
   /** If true, everything is checked, but nothing is changed. */
   readonly dryRun?: boolean;
+  /** If true, the change may take plans away. */
+  readonly removesPlans?: boolean;
 }
 
 /** The number of attempts at a change while others change the rules concurrently. */
@@ -49,7 +52,7 @@ const none = new Uint8Array(0);
  */
 export async function changeRules(
   port: RulesPort,
-  { database, change, force, dryRun = false }: RuleChange,
+  { database, change, force, dryRun = false, removesPlans = false }: RuleChange,
 ): Promise<boolean> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const newest = newestOf((await searchEveryShard(port, { type: "rules" })).map(({ rules }) => rules));
@@ -70,6 +73,7 @@ export async function changeRules(
       version: present.version + 1,
       rules: [...present.rules.filter((rule) => rule.database !== database), ...changed],
     };
+    if (!removesPlans) refuseHarmToPlans(own, changed);
     refuseUnusable(next);
     if (!force) await refuseOutside(port, database, present, next);
     if (dryRun) return changed !== own;
@@ -131,7 +135,7 @@ function refuseUnusable(list: RuleList): void {
 }
 
 /** Searches all shards: this node's replicas, after they have caught up, and those on other nodes. */
-async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
+export async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
   // Every shard answers this read, even one that has just been split off.
   const presentEpoch = async (): Promise<number | undefined> => {
     await readNow(port.replica, { type: "databaseSize", database: 0 });

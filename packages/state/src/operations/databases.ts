@@ -1,6 +1,6 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
 import type { KeyType } from "@quipu/tables/common/counter-entry";
-import { periodDatabaseOf, ruleDatabaseOf } from "@quipu/tables/common/field-name";
+import { periodDatabaseOf, planDatabaseOf, ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { codec, type Codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import {
@@ -67,15 +67,29 @@ export interface Scan {
   /**
    * If set, lists only the keys of this type, or the keys that have rules, whether they exist or not.
    * `period` lists the names of the customers that have a period.
+   * `plan` lists those of the customers that have a plan of their own.
    * `balance` lists every key as a `listedBalance`; only nodes ask for that.
+   * `usage` needs `range`, and lists an `allowanceUsage` for each key of an allowance; only nodes ask for that.
    */
-  readonly of?: KeyType | "rule" | "period" | "balance";
+  readonly of?: KeyType | "rule" | "period" | "plan" | "balance" | "usage";
   /** If set, lists a `keyWindows` for each key that has windows in this range. */
   readonly range?: WindowRange;
 }
 
 /** The values of `of`, by their tag in the encoding. 0 means all types. */
-const types = [undefined, "hash", "string", "rule", "balance", "set", "zset", "range", "period"] as const;
+const types = [
+  undefined,
+  "hash",
+  "string",
+  "rule",
+  "balance",
+  "set",
+  "zset",
+  "range",
+  "period",
+  "plan",
+  "usage",
+] as const;
 
 /**
  * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
@@ -96,7 +110,7 @@ const scanCodec: Codec<Scan> = {
     writer.varint(cursor);
     writer.varint(count);
     // The first bit says whether there is a pattern.
-    writer.u8((types.indexOf(range === undefined ? of : "range") << 1) | (pattern === null ? 0 : 1));
+    writer.u8((types.indexOf(range === undefined || of === "usage" ? of : "range") << 1) | (pattern === null ? 0 : 1));
     if (pattern !== null) writer.bytesWithLength(pattern);
     if (range !== undefined) rangeCodec.write(writer, range);
   },
@@ -107,6 +121,7 @@ const scanCodec: Codec<Scan> = {
     const of = types[flags >> 1];
     const pattern = (flags & 1) === 0 ? null : reader.bytes();
     if (of === "range") return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
+    if (of === "usage") return { type: "scan", database, cursor, count, pattern, of, range: rangeCodec.read(reader) };
     return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
   },
 };
@@ -126,19 +141,23 @@ const scan = define("scan", scanCodec).reads({
       : scanWindows(state, operation, operation.range, bytesMax, nowMs()),
 });
 
+const companionDatabases = { rule: ruleDatabaseOf, period: periodDatabaseOf, plan: planDatabaseOf };
 const noPage = { ids: [], end: positionEnd };
 
 function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue {
   const { cursor, pattern, of } = operation;
-  const isCompanion = of === "rule" || of === "period";
-  const database = isCompanion
-    ? (of === "rule" ? ruleDatabaseOf : periodDatabaseOf)(operation.database)
-    : operation.database;
+  const isCompanion = of === "rule" || of === "period" || of === "plan";
+  const database = isCompanion ? companionDatabases[of](operation.database) : operation.database;
   const lists = state.counters.slotLists(database);
   if (lists === undefined) return array([integer(0), array([])]);
   const count = Math.max(1, operation.count);
   const pageBytes = Math.min(bytesMax, pageBytesMax);
-  const search = new Search(state, pattern, bytesMax, isCompanion || of === "balance" ? undefined : of);
+  const search = new Search(
+    state,
+    pattern,
+    bytesMax,
+    isCompanion || of === "balance" || of === "usage" ? undefined : of,
+  );
   let slot = slotOfCursor(cursor);
   let position = positionOfCursor(cursor);
   while (slot < slotCount && search.keys < count) {

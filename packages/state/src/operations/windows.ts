@@ -19,6 +19,7 @@ import {
   type WindowRange,
   windowsOf,
 } from "../access/window-history.ts";
+import { allowanceUsageOf } from "../book/allowance-usage.ts";
 import { globMatches, literalStart } from "../common/glob.ts";
 import { define, oneKey } from "./kind.ts";
 
@@ -41,6 +42,7 @@ interface WindowScan {
   readonly cursor: number;
   readonly count: number;
   readonly pattern: Uint8Array | null;
+  readonly of?: string;
 }
 
 /**
@@ -55,7 +57,7 @@ const slicedKeysMax = 64;
 
 /**
  * Q.WINDOWSCAN: array [next cursor, array of `keyWindows`]. It walks the counters and the lists of closed windows together,
- * so it finds a key even if its window closes during the scan.
+ * so it finds a key even if its window closes during the scan. A scan of `usage` has an `allowanceUsage` for each key.
  */
 export function scanWindows(
   state: State,
@@ -66,7 +68,8 @@ export function scanWindows(
 ): OutcomeValue {
   const [{ budget }, { database, cursor, count, pattern }] = [state, scan];
   if (database >= systemDatabase) return failure("INVALID_ARGUMENT");
-  if (cursor === 0) {
+  const isUsage = scan.of === "usage";
+  if (cursor === 0 && !isUsage) {
     // An empty result would look like a month without usage.
     const [{ keptSince }, prefix] = [state.counters.rules, literalStart(pattern)];
     budget.spend(keptSince.length + prefix.length);
@@ -90,8 +93,9 @@ export function scanWindows(
         end = next;
         break;
       }
-      if (pattern === null || globMatches(pattern, key, budget))
-        inSlot.push(windowsOf(state, { database, key }, range, nowMs));
+      if (pattern !== null && !globMatches(pattern, key, budget)) continue;
+      if (isUsage) found.push(...allowanceUsageOf(state, { database, key }, range, nowMs));
+      else inSlot.push(windowsOf(state, { database, key }, range, nowMs));
     }
     for (const own of inSlot.sort((left, right) => compareBytes(left.key, right.key)))
       if (own.windows.length > 0) found.push(array(resultItems("keyWindows", describeWindows(own))));

@@ -23,6 +23,7 @@ import { fenceCommands, onceCommands } from "./wrappers.ts";
 import { introspectionCommands } from "./introspection.ts";
 import { latencyCommands, slowLogCommands } from "./latency.ts";
 import { quipuCommands } from "./quipu.ts";
+import { planCommands } from "./plans.ts";
 import { ruleCommands } from "./rules.ts";
 import { scriptCommands } from "./scripts.ts";
 import { serverCommands } from "./server.ts";
@@ -62,6 +63,7 @@ const byName = new Map<string, CommandEntry>(
     ...quipuCommands,
     ...ruleCommands,
     ...keyRuleCommands,
+    ...planCommands,
     ...customerCommands,
     ...passCommands,
     ...historyCommands,

@@ -201,17 +201,19 @@ export const ruleCommands: readonly CommandEntry[] = [
         },
         {
           name: "q.rule|scan",
-          syntax: "cursor [MATCH pattern] [COUNT count] [PERIODS]",
+          syntax: "cursor [MATCH pattern] [COUNT count] [PERIODS | PLANS]",
           flags: ["readonly"],
           since: "1.0.0",
-          summary: "Iterate over keys with their own rules, or customers with periods",
+          summary: "Iterate over keys with their own rules, or customers with periods or plans",
           complexity: "O(1) for every call, O(N) for a complete iteration",
           plan(args, context) {
             // The other options come in pairs.
-            const isPeriods = args.length % 2 === 0 && isWord(args.at(-1) as Uint8Array, "periods");
-            const { operation, format } = planScan(args.slice(1, isPeriods ? -1 : undefined), context);
+            const endsWith = (word: string): boolean =>
+              args.length % 2 === 0 && isWord(args.at(-1) as Uint8Array, word);
+            const of = endsWith("periods") ? "period" : endsWith("plans") ? "plan" : "rule";
+            const { operation, format } = planScan(args.slice(1, of === "rule" ? undefined : -1), context);
             if (operation.type !== "scan" || operation.of !== undefined || format !== formatBulk) throw syntaxError();
-            return { operation: { ...operation, of: isPeriods ? "period" : "rule" }, format };
+            return { operation: { ...operation, of }, format };
           },
         },
         {

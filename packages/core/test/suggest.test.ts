@@ -1,6 +1,6 @@
 /** Suggestions for a mistyped setting. */
 import { expect, test } from "vitest";
-import { suggestion } from "../src/config/suggest.ts";
+import { suggestion } from "../src/suggest.ts";
 
 test("a typing error gets a suggestion, a different word does not", () => {
   const known = ["resp-port", "http-port", "data"];
