@@ -7,7 +7,7 @@ import { type ClientOptions, connect, type Lock } from "quipudb-client";
 import type { ConnectSocket } from "quipudb-client/internal";
 import { VirtualClock } from "quipudb-client/testing";
 import { DirectSocket } from "../src/embedded/direct-socket.ts";
-import { memoryReplica } from "../src/embedded/memory-replica.ts";
+import { decidingOn, memoryReplica } from "../src/embedded/memory-replica.ts";
 import { RespServer } from "../src/resp/resp-server.ts";
 import { Users } from "../src/users/users.ts";
 
@@ -18,7 +18,15 @@ export async function setUp(hosts = "a:1", options: ClientOptions = {}) {
   const replica = await clock.until(memoryReplica(clock));
   const watched = { map: ShardMap.even(1), machineOf: () => replica.machine };
   const events = new KeyEvents({ shards: () => watched, clock });
-  const setup = { replica, users: new Users([]), clock, random, bind: "", port: 0, log: silentLog };
+  const setup = {
+    replica: decidingOn(replica, clock),
+    users: new Users([]),
+    clock,
+    random,
+    bind: "",
+    port: 0,
+    log: silentLog,
+  };
   const server = new RespServer({ ...setup, options: { events } });
   const down = new Set<string>();
   const wires: { host: string; silence(): void; reset(): void }[] = [];

@@ -210,6 +210,7 @@ export {
   type PlanTerms,
   sharedTag,
 } from "@quipu/tables/rules/plans";
+export { isDecision } from "./operations/plans.ts";
 export { needsShared } from "./plans/head.ts";
 export type { Admit, Demand, Report } from "./plans/request.ts";
 export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";

@@ -1,6 +1,7 @@
 /**
  * Provides the request handler for a node's clients. With one shard, that is the shard itself. With several, it is a
- * router with a transaction coordinator, which is created at the start or at the first split.
+ * router with a transaction coordinator, which is created at the start or at the first split. The handler of decisions
+ * stands in front of either.
  */
 import { membersOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
@@ -8,6 +9,9 @@ import {
   type Admitted,
   Coordinator,
   type CoordinatorOptions,
+  DecisionHandler,
+  type DecisionListener,
+  Decisions,
   type RequestHandler,
   Router,
   type TransactionRunner,
@@ -28,22 +32,28 @@ export interface ClusterHandlerOptions {
   readonly gate?: WriteGate;
   /** Called after the first split, with the request handler that clients must use from then on. */
   readonly onHandler?: (handler: RequestHandler) => void;
+  readonly onDecision?: DecisionListener | undefined;
 }
 
 export class ClusterHandler {
   readonly #options: ClusterHandlerOptions;
-  #handler: RequestHandler;
+  readonly #handler: DecisionHandler;
   #transactions: Coordinator | undefined;
 
   constructor(options: ClusterHandlerOptions) {
     this.#options = options;
-    const { node } = options;
-    this.#handler = node.handler;
-    let router = node.shards.map.isUndivided ? undefined : this.#route();
+    const { node, clock, random, onDecision } = options;
+    const { shards, monitor } = node;
+    const ranked = { rankOf: (shard: number) => rankOf(node, shard) };
+    this.#handler = new DecisionHandler(
+      node.handler,
+      new Decisions({ shards, clock, random, monitor, onDecision, ...ranked }),
+    );
+    let router = shards.map.isUndivided ? undefined : this.#route();
     node.openShards?.returns.add(([returned, slots]) => {
       if (router === undefined) {
         router = this.#route();
-        options.onHandler?.(router);
+        options.onHandler?.(this.#handler);
       }
       router.sendAgain(returned, slots);
     });
@@ -67,7 +77,7 @@ export class ClusterHandler {
     });
     const router = new Router({ shards, transactions: this.#behindGate(transactions), clock });
     this.#transactions = transactions;
-    this.#handler = router;
+    this.#handler.routeThrough(router);
     return router;
   }
 
@@ -92,6 +102,12 @@ export class ClusterHandler {
         transactions.run(command, end, user);
       },
     };
+  }
+
+  /** Stops the background work, and fails the transactions in progress. */
+  close(): void {
+    void this.#handler.close();
+    this.#transactions?.close();
   }
 
   /** The current request handler. */

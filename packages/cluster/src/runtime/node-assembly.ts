@@ -99,7 +99,7 @@ export class NodeAssembly {
   /** Stops the background work above the node, and cancels any wait for other nodes. */
   close(): void {
     this.control.close();
-    this.#clients?.transactions?.close();
+    this.#clients?.close();
   }
 
   /** `datastore` describes the node's datastore. With `isHashed`, the status has the hashes of the states. */

@@ -31,7 +31,7 @@ import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platfo
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import { defaultSnapshotSettings, Controller, type RequestHandler, Router, longRestMs } from "@quipu/shard";
+import { defaultSnapshotSettings, Controller, type RequestHandler, DecisionHandler, longRestMs } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
 import { Exposure } from "../config/exposure.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
@@ -266,9 +266,8 @@ class ClusterRuntime implements NodeRuntime {
       reconcile: () => coverage.check(),
     };
     this.#scans = { coverage, checks: new Controller({ clock, monitor: this.#options.monitor }, task) };
-    // With one shard there is no router, and only one master.
     return this.#start.derived((handler) =>
-      handler instanceof Router
+      handler instanceof DecisionHandler
         ? handler.askingOnly((client) => (operation) => {
             this.#options.monitor?.activity.stir("scans");
             return coverage.coverageOf(operation, client);
@@ -343,7 +342,7 @@ class ClusterRuntime implements NodeRuntime {
     if (!this.#isClosed) this.#bootTimeKeeper = bootTime.keep(clockOffsetMs, this.#options.monitor);
     const protocol = configuration.commitProtocol;
     const onHandler = (handler: RequestHandler): void => this.#start.serve(handler);
-    onHandler(this.#assembly.serve({ protocol, onHandler }).handler);
+    onHandler(this.#assembly.serve({ protocol, onHandler, onDecision: this.#options.onDecision }).handler);
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 

@@ -20,7 +20,7 @@ import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { Users } from "../users/users.ts";
 import { DirectSocket } from "./direct-socket.ts";
-import { memoryReplica } from "./memory-replica.ts";
+import { decidingOn, memoryReplica } from "./memory-replica.ts";
 import { checkedTimeMs, TestTime } from "./test-time.ts";
 
 export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "maxPendingOperations" | "sessions"> {
@@ -222,8 +222,10 @@ async function openInMemory(start: Date | number | string, { closers, onFatal, g
       onFatal(error);
     },
   });
+  const handler = decidingOn(replica, clock);
   closers.add("the replica", () => {
     clock.isClosed = true;
+    void handler.close();
     replica.close();
   });
   const testClock: TestClock = {
@@ -232,7 +234,7 @@ async function openInMemory(start: Date | number | string, { closers, onFatal, g
     advanceTo: (time) => clock.move(replica, () => time),
   };
   const watched = { map: ShardMap.even(1), machineOf: () => replica.machine };
-  return { runtime: { handler: replica, watched }, clock, testClock };
+  return { runtime: { handler, watched }, clock, testClock };
 }
 
 /** Starts a RESP server without a port. Returns the function that connects to it. */

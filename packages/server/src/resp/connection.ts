@@ -13,6 +13,7 @@ import {
   type Command,
   costOf,
   costOfKeys,
+  isDecision,
   isRead,
   lookupCountOf,
   type OutcomeValue,
@@ -102,6 +103,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   replyMode: ReplyMode = "on";
   /** The router's state for this caller. Only the router uses it. */
   routing: Caller["routing"];
+  deciding: Caller["deciding"];
   user: Caller["user"];
   subscriptions: RespConnection["subscriptions"];
 
@@ -283,6 +285,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   submit({ operation, format, show }: Plan): boolean {
     // A command that has to wait comes here again, so it must leave nothing behind.
     if (!isRead(operation) && !this.mayWrite()) return false;
+    if (this.deciding === undefined && this.pendingOrdered > 0 && isDecision(operation)) return false;
     if (show !== undefined) {
       // Its reply context must come after those of waiting reads.
       if (this.pendingReads > 0) return false;

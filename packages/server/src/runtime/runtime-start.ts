@@ -14,6 +14,7 @@ import { formatCount } from "@quipu/platform/terminal/table";
 import {
   type ControllerMonitor,
   type RequestHandler,
+  type DecisionListener,
   StableHandler,
   type WriteGate,
   type WriteTimes,
@@ -48,6 +49,8 @@ export interface RuntimeOptions {
   readonly exposure?: ExposurePort;
   /** Records the durations of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
+  /** Gets each decision that this node gives a client. */
+  readonly onDecision?: DecisionListener | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }

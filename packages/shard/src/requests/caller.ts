@@ -3,7 +3,7 @@
  * the replica of the only shard, or the router of several.
  *
  * Order: all requests of one caller are answered in the order of submission. So a RESP connection needs no reply queue
- * of its own, provided that it keeps the rules of {@link ReadRequest}.
+ * of its own, provided that it keeps the rules of {@link ReadRequest} and {@link Caller.deciding}.
  */
 import { type Int64, int64FromBigInt, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
@@ -35,6 +35,11 @@ export interface Caller {
   readonly client?: CallerClient | undefined;
   /** The router's state for this caller. Only the router uses it. */
   routing?: object | undefined;
+  /**
+   * The state of the `DecisionHandler` for this caller, from its first decision (Q.ADMIT, Q.REPORT) on. A caller must submit
+   * that decision while it has no request in progress. The bytes of any decision must stay unchanged until its reply.
+   */
+  deciding?: object | undefined;
   /**
    * Called if the request was not executed because its shard was split while it was in flight. `slots` are the slots
    * that the shard had before. If absent, the router sends the request again.

@@ -13,57 +13,57 @@ import { searchElsewhere, type SearchResult, type ShardSearch } from "./shard-se
 import type { RecordTimes } from "./write-times.ts";
 
 export class DelegatingHandler implements RequestHandler {
-  readonly #handler: RequestHandler;
+  protected handler: RequestHandler;
 
   constructor(handler: RequestHandler) {
-    this.#handler = handler;
+    this.handler = handler;
   }
 
   submit(caller: Caller, tag: number, request: HandlerRequest): void {
-    this.#handler.submit(caller, tag, request);
+    this.handler.submit(caller, tag, request);
   }
 
   readableNow(): CounterMachine | undefined {
-    return this.#handler.readableNow();
+    return this.handler.readableNow();
   }
 
   get machine(): CounterMachine | undefined {
-    return this.#handler.machine;
+    return this.handler.machine;
   }
 
   get machines(): readonly CounterMachine[] {
-    return machinesOf(this.#handler);
+    return machinesOf(this.handler);
   }
 
   get mapEpoch(): number | undefined {
-    return this.#handler.mapEpoch;
+    return this.handler.mapEpoch;
   }
 
   get summaries(): readonly ShardSummary[] {
-    return summariesOf(this.#handler);
+    return summariesOf(this.handler);
   }
 
   searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
-    return searchElsewhere(this.#handler, search);
+    return searchElsewhere(this.handler, search);
   }
 
   get deliveringLsn(): Lsn {
-    return this.#handler.deliveringLsn;
+    return this.handler.deliveringLsn;
   }
 
   get deliveringShard(): number {
-    return this.#handler.deliveringShard ?? 0;
+    return this.handler.deliveringShard ?? 0;
   }
 
   get deliveringTimes(): RecordTimes | undefined {
-    return this.#handler.deliveringTimes;
+    return this.handler.deliveringTimes;
   }
 
   get overloaded(): boolean {
-    return this.#handler.overloaded;
+    return this.handler.overloaded;
   }
 
   stampNowMs(): number {
-    return this.#handler.stampNowMs();
+    return this.handler.stampNowMs();
   }
 }

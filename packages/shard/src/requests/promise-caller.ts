@@ -14,6 +14,7 @@ export interface Answer {
 class PromiseCaller implements Caller {
   /** Used by the router if there are several shards. */
   routing: Caller["routing"];
+  deciding: Caller["deciding"];
   readonly #handler: RequestHandler;
   readonly #resolve: (answer: Answer) => void;
   readonly #reject: (error: QuipuError) => void;

@@ -30,6 +30,16 @@ export class ParkedCommands {
     replyQueue.park(slot, () => submit(take()));
   }
 
+  /** Copies a command that has to be looked at while it waits. It counts as parked until `release` is called. */
+  hold<Parked extends Command>(command: Parked): { readonly copy: Parked; readonly release: () => void } {
+    const before = this.#bytes;
+    const take = this.keep(command);
+    const bytes = this.#bytes - before;
+    const copy = take();
+    this.#bytes += bytes;
+    return { copy, release: () => void (this.#bytes -= bytes) };
+  }
+
   /** Copies a command. The returned function gives the copy, once. */
   keep<Parked extends Command>(command: Parked): () => Parked {
     const writer = this.#writer;

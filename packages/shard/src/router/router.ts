@@ -16,6 +16,7 @@ import {
   type Command,
   type CounterMachine,
   type DatabaseOperation,
+  isDecision,
   isOnCustomer,
   isRead,
   isSlotChange,
@@ -183,7 +184,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   #write(caller: Caller, tag: number, command: Command): void {
     const replyQueue = this.#replyQueueOf(caller);
     const inner = command.type === "once" ? command.command : command;
-    if (isOnOneKey(inner) && isOnCustomer(inner))
+    // Decisions of one customer must not wait for each other. Those with one id keep their order in its wait queue.
+    if (isOnOneKey(inner) && isOnCustomer(inner) && !isDecision(command))
       return this.#onCustomer(replyQueue, tag, command.type === "once" ? command : inner, this.#submitShare);
     if (isOnOneKey(command)) {
       const slot = keySlot(command.key);

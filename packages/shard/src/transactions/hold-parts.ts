@@ -2,9 +2,11 @@
  * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary shard ends a hold. So
  * when a part is due, its shard asks the primary shard: either the hold has ended, or the part asks again later. Every
  * node with a replica of the shard does this, its leader first. It is harmless if several do.
+ *
+ * The tickets and parts of shared limits ask for their passes in the same way (docs/design/plans.md#shared-limits).
  */
 import { keySlot } from "@quipu/routing";
-import type { KeyName, Operation } from "@quipu/state";
+import { type KeyName, type Operation, planHoldOf, recoverShared } from "@quipu/state";
 import { Controller, longRestMs } from "../common/controller.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import type { RecoveryOptions } from "./recovery.ts";
@@ -82,6 +84,25 @@ export class HoldParts {
 
   /** Resolves to the number of parts that have got their answer. */
   async #followSome(parts: readonly OverduePart[]): Promise<number> {
+    const isOfPass = ({ name }: OverduePart): boolean => planHoldOf(name.key) !== undefined;
+    const [count, ...ofPasses] = await Promise.all([
+      this.#followHolds(parts.filter((part) => !isOfPass(part))),
+      ...parts.filter(isOfPass).map((part) => this.#followPass(part)),
+    ]);
+    return count + ofPasses.filter(Boolean).length;
+  }
+
+  async #followPass({ name, primary }: OverduePart): Promise<boolean> {
+    const steps = recoverShared(name, primary.key);
+    for (let next = steps.next(); ;) {
+      if (next.done === true) return next.value;
+      const outcome = await this.#options.steps.ask(next.value);
+      if (outcome === undefined) return false;
+      next = steps.next(outcome);
+    }
+  }
+
+  async #followHolds(parts: readonly OverduePart[]): Promise<number> {
     const { steps } = this.#options;
     // The reads go through the log, so that they wait while another transaction settles the hold.
     const heads = await steps.askEach(parts.map(({ primary }) => askHold(primary)));

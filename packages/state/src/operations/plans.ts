@@ -118,6 +118,11 @@ const limits = define("limits", { ...keyFields, attributes: attributesCodec }).r
     }),
 });
 
+/** True for the commands by which clients decide. */
+export function isDecision(command: { readonly type: string }): command is OperationOf<typeof admit | typeof report> {
+  return command.type === "admit" || command.type === "report";
+}
+
 type WithPass = OperationOf<typeof admit | typeof report | typeof followPass>;
 
 /** Returns the name of the pass or the part that an operation looks up, if any. */

@@ -18,7 +18,7 @@ import { type Admit, isSame, type Report } from "./request.ts";
 import type { TakeTicket } from "./shared.ts";
 import { verdictOutcomes } from "./verdict.ts";
 
-export type SharedSteps<Result> = Generator<Operation, Result, OutcomeValue>;
+export type SharedSteps<Result> = Generator<Operation & KeyName, Result, OutcomeValue>;
 
 /** What the steps need of their node. */
 export interface SharingNode {
@@ -39,8 +39,8 @@ export function sharedNameOf(customer: Uint8Array): Uint8Array {
 }
 
 /**
- * Completes a decision whose outcome `needsShared`. Without an outcome, it starts an admission for which the node expects
- * that, and so saves a step. Returns the client's answer.
+ * Completes a decision whose outcome `needsShared`, or begins one for which the node expects that: an admission then
+ * saves a step. Returns the client's answer.
  */
 export function* decideShared(
   given: Admit | Report,
@@ -54,8 +54,8 @@ export function* decideShared(
     key: sharedNameOf(given.key),
     pass: planHoldName("pass", given.key, operation.id as Uint8Array),
   };
-  let question: Question | undefined = first === undefined ? { meters, attributes, revision: 0 } : questionOf(first);
-  let outcome = first ?? nil;
+  let outcome = first ?? (given.type === "report" ? yield given : nil);
+  let question: Question | undefined = outcome === nil ? { meters, attributes, revision: 0 } : questionOf(outcome);
   for (let attempt = 1; attempt <= attemptsMax; attempt++) {
     const taken = question && (yield* takeTicket({ ...names, ...question, isReport: given.type === "report" }, node));
     if (taken?.outcome.type === "error") return taken.outcome;

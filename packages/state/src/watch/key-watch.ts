@@ -8,6 +8,7 @@ import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot, type ShardMerge } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import type { KeyType } from "@quipu/tables/common/counter-entry";
+import { tagOf } from "@quipu/tables/common/customer-name";
 import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
@@ -17,6 +18,7 @@ import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 import { eachKey, isRead, namesNoKey, type Operation, isOnCustomer } from "../operations/operations.ts";
+import { isDecision } from "../operations/plans.ts";
 import { readCommand } from "../record/codec.ts";
 import { operationsOf } from "../record/command.ts";
 import { isStep } from "../record/step-commands.ts";
@@ -245,6 +247,8 @@ export function lastOperations(
   byScripts: ReadonlyMap<string, ChangedBy>,
 ): (name: KeyName) => ChangedBy {
   const found = new Map<string, ChangedBy>();
+  /** The customers whose counters a decision may have added to. */
+  const decided = new Set<string>();
   let others: ChangedBy = "end";
   const reader = new ByteReader(record);
   const header = new RecordHeader();
@@ -256,6 +260,10 @@ export function lastOperations(
       if (isStep(command)) others = "unknown";
       for (const operation of operationsOf(command)) {
         if (isRead(operation)) continue;
+        if (isDecision(operation) || operation.type === "takeTicket" || operation.type === "followPass") {
+          decided.add(customerOf(operation));
+          continue;
+        }
         const isOnKeys = eachChange(operation, (name, changedBy) => {
           const change = operation.type === "runScript" ? byScripts.get(name) : changedBy;
           if (change !== undefined) noteCause(found, name, change);
@@ -267,5 +275,8 @@ export function lastOperations(
     if (!(error instanceof DecodeError)) throw error;
     others = "unknown";
   }
-  return ({ database, key }) => found.get(keyText(database, key)) ?? others;
+  return (name) =>
+    found.get(keyText(name.database, name.key)) ?? (decided.size > 0 && decided.has(customerOf(name)) ? "add" : others);
 }
+
+const customerOf = ({ database, key }: KeyName): string => keyText(database, tagOf(key) ?? new Uint8Array(0));
