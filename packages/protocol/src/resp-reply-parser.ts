@@ -30,6 +30,11 @@ type Element = ReplyValue | typeof incomplete | typeof opened;
 const carriageReturn = 13;
 const digitZero = 48;
 
+/** Up to this length, a loop copies faster than `set`, which needs a view. */
+const shortBulkBytesMax = 32;
+/** An array up to this size is allocated before its elements have arrived. */
+const shortArrayMax = 64;
+
 const doublePattern = /^[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?$/i;
 const bigNumberPattern = /^[+-]?\d+$/;
 
@@ -105,10 +110,15 @@ export class RespReplyParser {
   /** Reads a scalar, or the header of an aggregate. Advances #position only if it is complete. */
   #readElement(start: number): Element {
     const type = this.#window.bytes[start] as number;
-    if (type === 58) {
-      const small = this.#readSmallInteger(start + 1);
-      if (small !== undefined) return small;
+    const size = type === 42 ? this.#readDigits(start + 1) : undefined;
+    if (size !== undefined) {
+      const { elementsMax, depthMax } = this.#limits;
+      const isShort = size <= shortArrayMax && size <= elementsMax && this.#open.length < depthMax;
+      if (isShort) return this.#readShortArray(size);
+      this.#position = start;
     }
+    const simple = this.#readSimple(start);
+    if (simple !== undefined) return simple;
     const lineEnd = this.#findLineEnd(start + 1);
     if (lineEnd < 0) return incomplete;
     const from = start + 1;
@@ -133,22 +143,64 @@ export class RespReplyParser {
     }
   }
 
-  /** Reads up to nine digits if their line is complete, which covers nearly all integers. */
-  #readSmallInteger(from: number): number | undefined {
+  /**
+   * Reads a null, a usual integer or a short bulk string, if it is complete and valid. They make up nearly all replies, and
+   * need no search for the end of a line. Otherwise returns undefined.
+   */
+  #readSimple(start: number): ReplyValue | undefined {
     const { bytes, end } = this.#window;
-    let value = 0;
-    const stop = Math.min(from + 9, end - 1);
-    for (let at = from; at < stop; at++) {
-      const digit = (bytes[at] as number) - digitZero;
-      if (digit >= 0 && digit <= 9) {
-        value = value * 10 + digit;
-        continue;
-      }
-      if (digit !== carriageReturn - digitZero || at === from || bytes[at + 1] !== 10) return undefined;
-      this.#position = at + 2;
-      return value;
+    if (start + 3 > end) return undefined;
+    const type = bytes[start];
+    if (type === 95) return this.#endLine(start + 1) ? null : undefined; // _
+    if (type !== 58 && type !== 36) return undefined;
+    const number = this.#readDigits(start + 1);
+    if (type === 58 || number === undefined) return number;
+    const from = this.#position;
+    if (number > shortBulkBytesMax || number > this.#limits.bulkBytesMax || !this.#endLine(from + number)) {
+      this.#position = start;
+      return undefined;
     }
-    return undefined;
+    const copy = new Uint8Array(number);
+    for (let index = 0; index < number; index++) copy[index] = bytes[from + index] as number;
+    return copy;
+  }
+
+  /** Reads a line of up to 15 digits, which is a safe integer, if it is complete. */
+  #readDigits(from: number): number | undefined {
+    const { bytes, end } = this.#window;
+    const stop = Math.min(from + 15, end);
+    let value = 0;
+    let at = from;
+    for (; at < stop; at++) {
+      const digit = (bytes[at] as number) - digitZero;
+      if (digit < 0 || digit > 9) break;
+      value = value * 10 + digit;
+    }
+    const hasLeadingZero = at > from + 1 && bytes[from] === digitZero;
+    return at > from && !hasLeadingZero && this.#endLine(at) ? value : undefined;
+  }
+
+  /** Advances past the CR LF at `at`. Returns false if there is none. */
+  #endLine(at: number): boolean {
+    const { bytes, end } = this.#window;
+    if (at + 2 > end || bytes[at] !== carriageReturn || bytes[at + 1] !== 10) return false;
+    this.#position = at + 2;
+    return true;
+  }
+
+  /** Reads the simple elements with which a short array begins. Often those are all, and it never has to be opened. */
+  #readShortArray(size: number): Element {
+    const items = new Array<ReplyValue>(size);
+    for (let index = 0; index < size; index++) {
+      const item = this.#readSimple(this.#position);
+      if (item === undefined) {
+        items.length = index;
+        this.#open.push({ kind: "array", size, items });
+        return opened;
+      }
+      items[index] = item;
+    }
+    return items;
   }
 
   #readScalar(type: number, from: number, lineEnd: number): Element {
@@ -196,8 +248,7 @@ export class RespReplyParser {
     // A verbatim string begins with a format of three letters and a colon.
     if (type === 61) return length < 4 ? this.#fail("malformed verbatim string") : decodeUtf8(bytes, start + 4, stop);
     const copy = new Uint8Array(length);
-    if (length > 32) copy.set(bytes.subarray(start, stop));
-    else for (let index = 0; index < length; index++) copy[index] = bytes[start + index] as number;
+    copy.set(bytes.subarray(start, stop));
     return copy;
   }
 
