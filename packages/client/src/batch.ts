@@ -18,7 +18,7 @@ import {
   transaction,
   type TransactionWords,
 } from "./operations.ts";
-import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax } from "./options.ts";
+import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax, pipelinedPerBatchMax } from "./options.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
 import { repliesOfEach } from "./sharing.ts";
@@ -79,6 +79,8 @@ export class Batch {
   sending: Sending = "session";
   /** True if a call has a {@link Limit}, so that the calls may end at different times. */
   hasLimits = false;
+  /** The `timeoutMs` of those calls of a pipeline that have one timer together. */
+  sharedTimeoutMs: number | undefined = undefined;
   /** True if it is repeated while transactions have reserved its keys, instead of failing with ABORTED. */
   waitsForKeys = false;
   /** The operations as words in multibulk form; set when the batch accepts no more. */
@@ -121,6 +123,7 @@ export class Batch {
   readonly #limits: (Limit | undefined)[] = [];
   /** The calls that have a timer of their own, by their `reject`, with the function that stops it. */
   #timers: Map<Reject, () => void> | undefined = undefined;
+  #stopSharedTimer: (() => void) | undefined = undefined;
   #departures = 0;
   /** The keys, as long as the batch contains only reads. */
   #readKeys: string[] | undefined = [];
@@ -167,7 +170,13 @@ export class Batch {
     return this.sending !== "session" && this.sending !== "sharer";
   }
 
-  takes({ stepShare = 0 }: Operation): boolean {
+  /** True if it has complete commands, each of which is answered on its own ({@link Operation.isPipelined}). */
+  get isPipeline(): boolean {
+    return this.#asked[0]?.isPipelined === true;
+  }
+
+  takes({ stepShare = 0, isPipelined }: Operation): boolean {
+    if (isPipelined === true) return this.isPipeline && this.#asked.length < pipelinedPerBatchMax;
     return !this.isAlone && this.#asked.length < operationsPerBatchMax && this.stepShare + stepShare <= 1;
   }
 
@@ -247,6 +256,7 @@ export class Batch {
     this.phase = { type: "settled" };
     this.#awaited = undefined;
     this.#timers?.forEach((stop) => stop());
+    this.#stopSharedTimer?.();
     if (this.#isAbandoned) this.body = undefined;
     else this.#earlier = undefined;
     this.#waitingLanes?.forEach((lane) => lane.wake());
@@ -272,9 +282,22 @@ export class Batch {
 
   /** The calls that share the deadline of the batch and still wait. */
   get untimed(): readonly { readonly reject: Reject; readonly limit: Limit | undefined }[] {
-    return this.#rejects.flatMap((reject, at) =>
-      reject === departed || this.#timers?.has(reject) === true ? [] : [{ reject, limit: this.#limits[at] }],
-    );
+    return this.callsTimedBy(undefined);
+  }
+
+  /** The waiting calls that have this `timeoutMs`, but no timer of their own. */
+  callsTimedBy(timeoutMs: number | undefined): Batch["untimed"] {
+    return this.#rejects.flatMap((reject, at) => {
+      const limit = this.#limits[at];
+      const isOther = reject === departed || limit?.timeoutMs !== timeoutMs || this.#timers?.has(reject) === true;
+      return isOther ? [] : [{ reject, limit }];
+    });
+  }
+
+  /** Notes the timer of all calls with this `timeoutMs`. `stop` is called when the batch ends. */
+  setSharedTimer(timeoutMs: number, stop: () => void): void {
+    this.sharedTimeoutMs = timeoutMs;
+    this.#stopSharedTimer = stop;
   }
 
   /** Notes that a call has a timer of its own. `stop` is called when its batch ends. */
@@ -351,6 +374,10 @@ export class Batch {
       part.#readKeys = undefined;
       const stop = this.#timers?.get(reject);
       if (stop !== undefined) part.setTimer(reject, stop);
+      if (this.isPipeline) {
+        part.sending = this.sending;
+        part.inDoubt = this.isUnknown;
+      }
       part.whole = this;
       part.lastRefusal = this.lastRefusal;
       return [part];
@@ -369,9 +396,27 @@ export class Batch {
     }
   }
 
+  isWaiting(index: number): boolean {
+    return !this.isOver && this.#rejects[index] !== departed;
+  }
+
+  /** Answers one waiting call of a pipeline, so that it does not depend on slower ones. Its attempt has not ended. */
+  answerOne(index: number, reply: ReplyValue): void {
+    const reject = this.#rejects[index] as Reject;
+    this.#rejects[index] = departed;
+    this.#departures++;
+    if (this.#timers !== undefined) this.#timers.get(reject)?.();
+    const isRepeated = this.inDoubt || this.pending > 1;
+    const result = readResult(this.#asked[index] as Operation, reply, isRepeated);
+    if (!(result instanceof QuipuError)) return this.#resolves[index]?.(result);
+    const { code, message, refusal } = result;
+    reject(isRepeated ? new QuipuError(code, message, { outcome: "unknown", refusal }) : result);
+  }
+
   #answer(replies: readonly ReplyValue[]): void {
     const own = this.sharers === undefined ? replies : repliesOfEach(this.sharers, replies[0]);
     for (let index = 0; index < this.#resolves.length; index++) {
+      if (this.#rejects[index] === departed) continue;
       const result = readResult(this.#asked[index] as Operation, own[index], this.isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
@@ -407,7 +452,7 @@ export class Batch {
     this.#end();
     this.answerLater?.(() => undefined);
     for (const [index, reject] of this.#rejects.entries())
-      reject(new QuipuError(code, message, { outcome: this.#outcomeAt(index), ...more }));
+      if (reject !== departed) reject(new QuipuError(code, message, { outcome: this.#outcomeAt(index), ...more }));
   }
 }
 
@@ -430,6 +475,9 @@ export class Attempt implements Expectation {
   readonly #owner: AttemptOwner;
   /** Replies to plain GETs so far; undefined for a numbered batch, which gets a single reply. */
   readonly #reads: ReplyValue[] | undefined;
+  /** The number of replies to a pipeline so far, and the reason why some of its commands have to be repeated. */
+  #received = 0;
+  #refusal: ReplyError | undefined = undefined;
 
   constructor(batch: Batch, link: Link, sentAtMs: number, owner: AttemptOwner) {
     this.batch = batch;
@@ -440,6 +488,7 @@ export class Attempt implements Expectation {
   }
 
   receive(reply: ReplyValue): boolean {
+    if (this.batch.isPipeline) return this.#receivePipelined(reply);
     if (this.batch.isCommand) {
       // Even "sold out" counts as a refusal of this attempt only: the server forgets it after a minute, and a late copy
       // of the request may then still be applied. So it is definite only if there are no other attempts.
@@ -464,6 +513,20 @@ export class Attempt implements Expectation {
     this.#owner.lost(this, cause);
   }
 
+  #receivePipelined(reply: ReplyValue): boolean {
+    const { batch } = this;
+    const index = this.#received++;
+    if (batch.isWaiting(index)) {
+      const code = reply instanceof ReplyError ? replyErrorCode(reply) : undefined;
+      if (code === undefined || !(isTemporary(code) || code === "ABORTED")) batch.answerOne(index, reply);
+      else if (this.#refusal === undefined || code === "INDOUBT") this.#refusal = reply as ReplyError;
+    }
+    if (this.#received < batch.operations) return false;
+    if (this.#refusal === undefined) this.#owner.answered(this, []);
+    else this.#owner.refused(this, this.#refusal);
+    return true;
+  }
+
   #receiveRead(reads: ReplyValue[], reply: ReplyValue): boolean {
     reads.push(reply);
     if (reads.length < this.batch.operations) return false;
@@ -478,6 +541,9 @@ const utf8BytesPerUnitMax = 3;
 
 /** The most held batches that others overtake. It limits the work of a turn, however long the queue is. */
 const passedMax = 256;
+
+/** A queue is first searched for batches that have ended at this length, and then whenever it has doubled. */
+const sweptLengthMin = 1024;
 
 /** The list for a batch that accepts more operations, and for its words. */
 class OpenBatch {
@@ -498,7 +564,8 @@ class OpenBatch {
  */
 export class BatchQueue {
   /** The queued batches, in ascending order of sequence. */
-  readonly #waiting: Batch[] = [];
+  #waiting: Batch[] = [];
+  #sweepAtLength = sweptLengthMin;
   readonly #free = new OpenBatch();
   readonly #held = new OpenBatch();
   /** The lists of sharers, by twice their group, plus 1 if they are held. Each has a batch, or is about to. */
@@ -548,15 +615,20 @@ export class BatchQueue {
 
   #begin(begin: () => Batch): Batch {
     this.#open.seal();
+    // Without a connection nothing is sent, and so nothing else removes the batches that have timed out.
+    if (this.#waiting.length >= this.#sweepAtLength) {
+      this.#waiting = this.#waiting.filter(({ isOver }) => !isOver);
+      this.#sweepAtLength = Math.max(sweptLengthMin, 2 * this.#waiting.length);
+    }
     const batch = begin();
     this.#open.batch = batch;
     this.#waiting.push(batch);
     return batch;
   }
 
-  /** Closes the open batches for further operations if their deadline is before `timeMs`. */
+  /** Closes the open batches for further operations if their deadline is before `timeMs`, or may be much shorter. */
   sealDueBefore(timeMs: number): void {
-    this.#sealAll(({ deadlineMs }) => deadlineMs < timeMs);
+    this.#sealAll(({ deadlineMs, isPipeline }) => deadlineMs < timeMs || isPipeline);
   }
 
   /** Closes `batch` for further operations. */

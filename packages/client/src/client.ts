@@ -34,6 +34,9 @@ import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
+import { respPassPorts } from "./pass-commands.ts";
+import { PassKeeper } from "./passes/keeper.ts";
+import { Plans, type PlansOptions } from "./plans.ts";
 import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
 import { availableMany, foundInfoOf, type FoundKeys, listHolds, listLocks, readMany, scan } from "./reads.ts";
@@ -137,6 +140,7 @@ export class Client {
   readonly #watches: SlowRequests;
   readonly #locks = new Set<Lock>();
   readonly #lanes: Lanes;
+  readonly #passes: PassKeeper;
   /** Makes connect() fail at once. Called if further attempts cannot help. */
   #giveUp: (error: QuipuError) => void = () => undefined;
   #lastLoss: QuipuError | undefined = undefined;
@@ -163,7 +167,21 @@ export class Client {
     this.#watches = new SlowRequests(options.ports.clock, this.#pool, watchesMax);
     this.#lanes = new Lanes(options, this.#pool);
     this.bulk = new Bulk(this.#lanes);
+    this.#passes = new PassKeeper(respPassPorts(this.#lanes));
     this.#pool.start();
+  }
+
+  /**
+   * Returns the plans whose counters begin with `prefix`. Sends no request.
+   * @throws QuipuError INVALID_ARGUMENT (not 1 to 48 bytes, or it has a brace)
+   */
+  plans(prefix: string = "api:", options: PlansOptions = {}): Plans {
+    return new Plans(prefix, options, this.#lanes, this.#passes, (key) => this.counter(key));
+  }
+
+  /** @internal Sends the usage that passes have not reported yet. A test's clock calls it before it moves. */
+  reportPasses(): void {
+    this.#passes.tick(true);
   }
 
   /**
@@ -448,24 +466,29 @@ export class Client {
   }
 
   /**
-   * Closes the connections. It first waits for settlements and releases that are in progress, for `timeoutMs` (default:
-   * 5,000). Other unanswered calls fail with CONNECTION_LOST, with outcome `unknown` if they were sent and `definite`
+   * Closes the connections. It first finishes all passes, and waits for them and for settlements and releases that are in
+   * progress, for `timeoutMs` (default: 5,000). Other unanswered calls fail with CONNECTION_LOST, with outcome `unknown` if they were sent and `definite`
    * otherwise, so await them first. Later calls fail in the same way. Release your locks before closing.
-   * @throws UnbookedError if settlements remain unconfirmed. It lists them, and the client is closed all the same.
+   * @throws UnbookedError if settlements or passes remain unconfirmed. It lists them, and the client is closed all the same.
    */
   async close(options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions);
     checkLimit(options);
     const { unfinished } = this.#lanes;
     const isConnected = this.#pool.links.some(({ connection }) => connection !== undefined);
-    const draining = unfinished.drain(options, isConnected);
+    const draining = unfinished.drain(options, isConnected, this.#passes.finishAll());
     if (draining !== undefined) await draining;
+    this.#passes.stop();
     for (const lock of this.#locks) lock.abandon();
     for (const lane of this.#lanes.all) lane.close();
     this.#slow.close();
     this.#lockWaits.close();
     this.#watches.close();
-    const [unbooked] = await Promise.all([unfinished.close(), new Promise<void>((done) => this.#pool.close(done))]);
+    const { passes, omitted } = this.#passes.takeUnbooked();
+    const [unbooked] = await Promise.all([
+      unfinished.close(passes, omitted),
+      new Promise<void>((done) => this.#pool.close(done)),
+    ]);
     if (unbooked !== undefined) throw unbooked;
   }
 

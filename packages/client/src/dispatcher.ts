@@ -145,12 +145,12 @@ export class Dispatcher implements AttemptOwner, Lane {
     }
     if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flushEarly();
     if (!this.#flushScheduled) this.wake();
-    const isCommand = sending !== "session";
+    const isAlone = (sending !== "session" && operation.isPipelined !== true) || isTransaction(operation);
     this.#queue.select(this, earlier, sending === "sharer" ? group : undefined);
     const batch =
       sending === "sharer"
         ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
-        : this.#queue.openFor(operation, words, bodyBytes, isCommand || isTransaction(operation), this.#newBatch);
+        : this.#queue.openFor(operation, words, bodyBytes, isAlone, this.#newBatch);
     batch.sending = sending;
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;
@@ -159,13 +159,27 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   /**
    * Starts a timer for a call of `batch` if it has a time-out or a signal. Other calls share the deadline of the batch,
-   * because a timer and its closures cost as much as the rest of a call.
+   * because a timer and its closures cost as much as the rest of a call. The calls of a pipeline come from one turn, so
+   * those with the same time-out share a timer.
    */
   watch(batch: Batch, reject: Reject, limit: Limit): void {
     const { timeoutMs, signal, isPatient } = limit;
     if (timeoutMs === undefined && signal === undefined) return;
+    if (batch.isPipeline && signal === undefined && timeoutMs !== undefined && timeoutMs < Infinity) {
+      if (batch.sharedTimeoutMs === undefined) this.#startSharedTimer(batch, timeoutMs);
+      if (batch.sharedTimeoutMs === timeoutMs) return;
+    }
     const usualMs = Math.max(this.#options.requestTimeoutMs || Infinity, isPatient === true ? patienceMs : 0);
     this.#startTimer(batch, reject, limit, timeoutMs ?? usualMs);
+  }
+
+  #startSharedTimer(batch: Batch, timeoutMs: number): void {
+    const end = (): void => {
+      for (const part of [...batch.parts])
+        for (const { reject, limit } of part.callsTimedBy(timeoutMs))
+          this.#reachLimit(part, reject, limit, { type: "timeout", timeoutMs });
+    };
+    batch.setSharedTimer(timeoutMs, this.#options.ports.clock.setTimer(timeoutMs, end));
   }
 
   /** `passedMs` is the part of `timeoutMs` that is over. */
@@ -219,6 +233,11 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#cancelOverdue?.();
     for (const batch of this.#unsettled)
       for (const part of batch.parts) this.#fail(part, "CONNECTION_LOST", "the client was closed");
+  }
+
+  /** Asks for the time of the cluster again, with the next batch. */
+  doubtClock(): void {
+    this.#sessions.renew();
   }
 
   /** Resolves when the first session is open; rejects if the server does not support sessions. */
@@ -391,6 +410,12 @@ export class Dispatcher implements AttemptOwner, Lane {
   #send(link: Link, connection: Connection, nowMs: number): void {
     if (this.#sessions.wanted()) this.#requestSession(connection);
     for (let batch = this.#queue.first(); batch !== undefined; batch = this.#queue.next()) {
+      if (batch.isPipeline && batch.callers < batch.operations) {
+        // A command whose caller has an answer is not repeated: it might now have an effect that nobody learns of.
+        if (batch.callers > 0) this.#divide(batch);
+        else this.#fail(batch, "CANCELED", "nobody waits for the batch");
+        continue;
+      }
       if (!this.#hasRoomFor(batch)) break;
       const form = (batch.form ??= this.#chooseForm(batch));
       if (form === undefined) break;
@@ -502,6 +527,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     const { bytes, expectation } = this.#sessions.request((error) => {
       this.#lastRefusal = error;
       if (error !== undefined) this.#pause();
+      else this.#pool.clockOffsetMs = this.#sessions.usable()?.clockOffsetMs ?? this.#pool.clockOffsetMs;
       this.wake();
     });
     connection.expect(expectation);
@@ -639,14 +665,14 @@ export class InFlight implements Iterable<Batch> {
 }
 
 /** Encodes a batch; the bytes are the same each time. */
-function writeBatch(out: RespWriter, { body, words }: Batch, form: Form): void {
+function writeBatch(out: RespWriter, { body, words, isPipeline }: Batch, form: Form): void {
   invariant(body !== undefined, "a batch is sent before it is sealed");
   switch (form.type) {
     case "reads":
       for (const key of form.keys) appendCommand(out, ["GET", key]);
       return;
     case "command":
-      out.arrayHeader(words);
+      if (!isPipeline) out.arrayHeader(words);
       break;
     case "once":
       out.arrayHeader(4 + words);

@@ -89,6 +89,11 @@ export class Lanes {
     return this.#options.ports.clock;
   }
 
+  /** The time of the cluster as far as the client knows it, in milliseconds since the Unix epoch. */
+  clusterTimeMs(monotonicMs: number): number {
+    return Math.max(0, Math.floor(monotonicMs + this.#pool.clockOffsetMs));
+  }
+
   /** The deadline of a call that has none of its own. */
   get requestTimeoutMs(): number {
     return this.#options.requestTimeoutMs || Infinity;
@@ -218,7 +223,7 @@ export class Lanes {
     const group = isSharer && operation !== transaction ? this.#groupOf(slots) : 0;
     const batch = lane.batchFor(operation, words, bodyBytes, sending, group, earlier, isPatient, reject);
     if (batch === undefined) return undefined;
-    if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
+    if (batch.operations === 0 && operation.isPipelined !== true && this.#lanes.length > this.#options.sessions) {
       const isAlone = batch.isCommand || isTransaction(operation);
       const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);

@@ -1,5 +1,16 @@
 /** The TypeScript SDK: sessions, batches, exact counts through reconnects. */
 export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
+export type {
+  LimitDefinition,
+  PlanAmount,
+  PlanChange,
+  PlanChanges,
+  PlanDefinition,
+  PlanPeriod,
+  PlansFile,
+  UsageRow,
+  Verdict,
+} from "@quipu/core";
 export type { BalancerName } from "@quipu/routing";
 export {
   type Client,
@@ -40,6 +51,12 @@ export type { Hash } from "./hash.ts";
 export type { HistoryOptions } from "./history.ts";
 export type { Amounts, Hold, HoldOptions } from "./hold.ts";
 export type { LeadOptions, Lock, LockOptions } from "./lock.ts";
+export type { Attributes, LimitState, MeterAmounts } from "./passes/decision.ts";
+export type { AdmitOptions } from "./passes/keeper.ts";
+export type { Pass } from "./passes/pass.ts";
+export type { UnbookedPass } from "./passes/unbooked.ts";
+export type { CreditOptions, CustomerLimits, CustomerSettings, PlanCustomer } from "./plan-customer.ts";
+export type { ApplyOptions, Plans, PlansOptions, RefusedCount, UsageOptions } from "./plans.ts";
 export type { Presence, PresenceOptions } from "./presence.ts";
 export type { CommandReply, Reply } from "./operations.ts";
 export type { ClientOptions } from "./options.ts";

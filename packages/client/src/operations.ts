@@ -43,6 +43,11 @@ export interface Operation {
   readonly waitsForKeys?: true;
   /** True for a transaction that stands for one call on a hold (`spread-holds.ts`). */
   readonly isOnHold?: true;
+  /**
+   * True for a complete command that shares its batch with others of this kind. It may be repeated and reordered freely,
+   * and its words begin with their array header.
+   */
+  readonly isPipelined?: true;
 }
 
 export const invalidReply: unique symbol = Symbol("invalid reply");

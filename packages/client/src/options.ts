@@ -23,6 +23,9 @@ export const aloneInFlightMax = 256;
  */
 export const operationsPerBatchMax = 1024;
 
+/** The maximum number of complete commands that share a batch. Each is about four times the work of an addition. */
+export const pipelinedPerBatchMax = 256;
+
 /** The maximum number of operations in one transaction, including its conditions. This is the server's limit. */
 export const transactionOperationsMax = 16_384;
 

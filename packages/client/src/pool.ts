@@ -36,6 +36,8 @@ export class Pool {
   /** False if there is one endpoint and no other can be discovered. Nothing is then measured, chosen or hedged. */
   readonly balanced: boolean;
   readonly budget: RetryBudget;
+  /** What to add to the monotonic time to get the time of the cluster, according to the latest session. */
+  clockOffsetMs = 0;
   readonly #address: Address;
   readonly #options: ResolvedOptions;
   readonly #clock: Clock;

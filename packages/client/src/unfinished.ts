@@ -4,6 +4,7 @@
  */
 import { type Clock, type Outcome, QuipuError } from "@quipu/core";
 import { type CallOptions, checkLimit, endingError, type Limit, watchLimit } from "./deadline.ts";
+import { describePass, type UnbookedPass } from "./passes/unbooked.ts";
 import { WaitGroup } from "./wait-group.ts";
 
 /** A settlement that was not confirmed. To book it, repeat it on `client.holdById(holdId)`: it never counts twice. */
@@ -15,16 +16,18 @@ export interface Unbooked {
   readonly isPart: boolean;
 }
 
-/** The error of {@link Client.close} if settlements were not confirmed. The client is closed all the same. */
+/** The error of {@link Client.close} if settlements or passes were not confirmed. The client is closed all the same. */
 export class UnbookedError extends QuipuError {
   readonly unbooked: readonly Unbooked[];
+  readonly passes: readonly UnbookedPass[];
 
-  constructor(unbooked: readonly Unbooked[], omitted: number) {
-    const named = unbooked.slice(0, namedMax).map(describe);
-    const rest = unbooked.length + omitted - named.length;
+  constructor(unbooked: readonly Unbooked[], omitted: number, passes: readonly UnbookedPass[] = []) {
+    const named = [...unbooked.slice(0, namedMax).map(describe), ...passes.slice(0, namedMax).map(describePass)];
+    const rest = unbooked.length + passes.length + omitted - named.length;
     const list = [...named, ...(rest > 0 ? [`and ${rest} more`] : [])].join("; ");
     super("INDOUBT", `the client is closed, but these settlements may be unbooked, so repeat them: ${list}`);
     this.unbooked = unbooked;
+    this.passes = passes;
   }
 }
 
@@ -32,7 +35,7 @@ function describe({ holdId, amounts, isPart }: Unbooked): string {
   return `${isPart ? "a part of " : ""}${holdId} with ${amounts === null ? "all it holds" : JSON.stringify(amounts)}`;
 }
 
-/** The most settlements that a message names. `unbooked` has the others. */
+/** The most settlements, and the most passes, that a message names. The fields of the error have the others. */
 const namedMax = 20;
 /** The most holds whose failed settlement is remembered: as many as the default of `maxPendingOperations`. */
 const failedMax = 65_536;
@@ -120,24 +123,33 @@ export class Unfinished {
     void this.finish(() => release, {}).catch(() => undefined);
   }
 
-  /** Waits for the work within `options`; for releases only if `isConnected`. Undefined if there is nothing to wait for. */
-  drain({ timeoutMs = closeTimeoutMs, signal }: CallOptions, isConnected: boolean): Promise<unknown> | undefined {
+  /**
+   * Waits for the work and for `passes` within `options`; for releases only if `isConnected`. Undefined if there is nothing
+   * to wait for.
+   */
+  drain(
+    { timeoutMs = closeTimeoutMs, signal }: CallOptions,
+    isConnected: boolean,
+    passes: Promise<void> | undefined,
+  ): Promise<unknown> | undefined {
     const groups = isConnected ? [this.#settlements, this.#releases] : [this.#settlements];
     const isOpen = (): boolean => groups.some(({ size }) => size > 0);
-    if (!isOpen() || signal?.aborted === true) return undefined;
+    if ((!isOpen() && passes === undefined) || signal?.aborted === true) return undefined;
     const all = async (): Promise<void> => {
+      if (passes !== undefined) await passes;
       while (isOpen()) await Promise.all(groups.map((group) => group.wait()));
     };
     return this.wait(all(), { timeoutMs, ...(signal && { signal }) }, "unknown").catch(() => undefined);
   }
 
   /** Call it when all requests have been failed. Resolves to the error that names what is unbooked, once. */
-  async close(): Promise<UnbookedError | undefined> {
+  async close(passes: readonly UnbookedPass[], omittedPasses: number): Promise<UnbookedError | undefined> {
     this.#isClosing = true;
     await this.#settlements.wait();
     const unbooked = [...this.#failed.values()];
     this.#failed.clear();
-    return unbooked.length === 0 ? undefined : new UnbookedError(unbooked, this.#omitted);
+    if (unbooked.length + passes.length === 0) return undefined;
+    return new UnbookedError(unbooked, this.#omitted + omittedPasses, passes);
   }
 
   #remember(settlement: Unbooked): void {

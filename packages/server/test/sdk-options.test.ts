@@ -47,6 +47,8 @@ const ofClient: Calls<Client> = {
   available: null,
   close: null,
   whenUsable: null,
+  plans: ["api:", bad],
+  reportPasses: null,
 };
 const ofCounter: Calls<Counter> = {
   add: [1, bad],

@@ -75,7 +75,8 @@ export interface TestClock {
   now(): number;
   /**
    * Moves the time forward by `ms` milliseconds, after the calls in progress. Resolves when everything that was due has
-   * ended, such as holds, windows and expiring keys. Locks are not renewed during a move.
+   * ended, such as holds, windows and expiring keys. Locks are not renewed during a move. Passes report their usage before
+   * it, and are renewed after it unless it has taken them past their `idleMs`.
    * @throws QuipuError INVALID_ARGUMENT (not a time, or an earlier one), CONNECTION_LOST (the client is closed)
    */
   advance(ms: number): Promise<void>;
@@ -145,7 +146,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
       }
       if (node.watch?.lost !== undefined) throw clientError(node.watch.lost);
     };
-    return node.testClock === undefined ? client : Object.assign(client, { clock: node.testClock });
+    return node.testClock === undefined ? client : Object.assign(client, { clock: node.testClock(client) });
   } catch (error) {
     await closers.closeAll().catch(() => undefined);
     throw clientError(startFailure(error));
@@ -173,7 +174,7 @@ interface EmbeddedNode {
   readonly runtime: Pick<NodeRuntime, "handler" | "watched">;
   readonly clock: Clock;
   readonly watch?: DirectoryWatch;
-  readonly testClock?: TestClock;
+  readonly testClock?: (client: Client) => TestClock;
 }
 
 /** The longest time between two runs that needs no confirmation. It covers a monthly job. */
@@ -228,10 +229,10 @@ async function openInMemory(start: Date | number | string, { closers, onFatal, g
     void handler.close();
     replica.close();
   });
-  const testClock: TestClock = {
-    now,
-    advance: (ms) => clock.move(replica, () => now() + ms),
-    advanceTo: (time) => clock.move(replica, () => time),
+  const testClock = (client: Client): TestClock => {
+    const move = (target: () => Date | number | string): Promise<void> =>
+      clock.move(replica, target, () => client.reportPasses());
+    return { now, advance: (ms) => move(() => now() + ms), advanceTo: (time) => move(() => time) };
   };
   const watched = { map: ShardMap.even(1), machineOf: () => replica.machine };
   return { runtime: { handler, watched }, clock, testClock };

@@ -65,14 +65,19 @@ export class TestTime extends NodeClock {
     super.endOfTurn(callback, stage);
   }
 
-  /** Moves the time to `target()`, after all earlier moves. Resolves when `replica` has ended all that is due. */
-  move(replica: Replica, target: () => Date | number | string): Promise<void> {
-    return this.#moves.run(() => this.#move(replica, checkedTimeMs(target(), this.#nowMs)));
+  /**
+   * Moves the time to `target()`, after all earlier moves and the calls that `prepare` makes. Resolves when `replica` has
+   * ended all that is due.
+   */
+  move(replica: Replica, target: () => Date | number | string, prepare?: () => void): Promise<void> {
+    return this.#moves.run(() => this.#move(replica, checkedTimeMs(target(), this.#nowMs), prepare));
   }
 
-  async #move(replica: Replica, targetMs: number): Promise<void> {
+  async #move(replica: Replica, targetMs: number, prepare?: () => void): Promise<void> {
     const { machine } = replica;
     const skipMs = targetMs - this.#nowMs;
+    await this.#settle(replica);
+    prepare?.();
     await this.#settle(replica);
     // Stop wherever something ends, so that things end in the same order as on a server.
     while (machine.logTimeMs < targetMs || machine.nextDueMs <= targetMs) {

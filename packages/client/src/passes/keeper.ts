@@ -1,0 +1,397 @@
+/** Admits requests, and looks after all passes of a client: one timer, the two queues of an outage, and their end. */
+import { checkOptions, type OptionNames, QuipuError } from "@quipu/core";
+import type { Admission, AdmissionLimit, Attributes, Decision, MeterAmounts, PassPorts, Report } from "./decision.ts";
+import {
+  amountPairs,
+  attributePairs,
+  checkCustomer,
+  checkedAmount,
+  checkId,
+  checkPrefix,
+  invalid,
+  noPairs,
+} from "./input.ts";
+import { type Care, Job, type JobOwner } from "./job.ts";
+import { Pass } from "./pass.ts";
+import { describePass, type UnbookedPass } from "./unbooked.ts";
+
+export interface AdmitOptions {
+  /** The attributes of the request. It needs each one that a limit of the plan names with `per`. */
+  readonly per?: Attributes;
+  /** What the work is expected to use. It is held until the pass is finished. 0 means "some". */
+  readonly estimate?: MeterAmounts;
+  /**
+   * Identifies a request that you may retry: for an hour, the customer's id is admitted once. Never take it from an end
+   * user, who could repeat it for free. If no decision comes in time, such an id is not canceled, so that your retry works.
+   */
+  readonly id?: string;
+  /** The deadline of the admission, including connecting and all retries. Default 1,000. */
+  readonly timeoutMs?: number;
+  /** What happens at that deadline. "refuse" (the default) answers 503. "allow" admits, and books the usage later. */
+  readonly ifUnavailable?: "refuse" | "allow";
+  /** How long the slot and the estimates outlive this process: from a second to a day. Default 10,000. */
+  readonly forMs?: number;
+  /**
+   * A pass on which `use` is not called for this long counts as forgotten, and gives back its slot and estimates.
+   * Later usage is still booked. Default 600,000.
+   */
+  readonly idleMs?: number;
+  /** Cancels the admission, which then rejects with CANCELED. It has no effect on the pass. */
+  readonly signal?: AbortSignal;
+}
+
+const admitOptions: OptionNames<AdmitOptions> = {
+  per: true,
+  estimate: true,
+  id: true,
+  timeoutMs: true,
+  ifUnavailable: true,
+  forMs: true,
+  idleMs: true,
+  signal: true,
+};
+
+/** The plans under one prefix, as far as passes are concerned. */
+export interface Book {
+  readonly prefix: string;
+  readonly onUnbooked: Care["onUnbooked"];
+}
+
+const defaults = { timeoutMs: 1000, forMs: 10_000, idleMs: 600_000 } as const;
+const defaultLimit: AdmissionLimit = { timeoutMs: defaults.timeoutMs };
+const dayMs = 86_400_000;
+
+const tickMs = 250;
+
+/** The most passes that wait for their first report, and the most cancellations. Each takes about a kilobyte. */
+export const backlogMax = 65_536;
+
+/** The most reports of the backlog on their way at a time, so that they do not delay new admissions after an outage. */
+const backlogInFlightMax = 256;
+
+/** The most dropped passes that are remembered for {@link PassKeeper.close}. */
+const droppedMax = 65_536;
+const warningIntervalMs = 60_000;
+
+/** The characters of a UUID that begin each id: 62 random bits. The server stores an id for an hour, so it is short. */
+const idStartLength = 16;
+
+export class PassKeeper implements JobOwner {
+  readonly #ports: PassPorts;
+  /** The jobs that have something to renew or to report. */
+  readonly #watched = new Set<Job>();
+  /** The two queues: the jobs whose id the server may not know. */
+  readonly #late = new Set<Job>();
+  readonly #cancellations = new Set<Job>();
+  /** Those of them that wait for their turn to be sent, oldest first. */
+  readonly #backlog = new Set<Job>();
+  #backlogInFlight = 0;
+  #flushDue: Job[] = [];
+  #cancelTimer: (() => void) | undefined = undefined;
+  #idStart: string | undefined = undefined;
+  #ids = 0;
+  /** The number of unanswered requests that belong to no job. */
+  #awaited = 0;
+  #dropped: UnbookedPass[] = [];
+  #omitted = 0;
+  #warnedAtMs = -Infinity;
+  #phase: "open" | "closing" | "closed" = "open";
+  #onIdle: (() => void)[] = [];
+
+  constructor(ports: PassPorts) {
+    this.#ports = ports;
+  }
+
+  admit(book: Book, customer: string, use: MeterAmounts, options: AdmitOptions): Promise<Pass> {
+    return new Promise((resolve, reject) => {
+      if (this.#phase !== "open") throw closedError("definite");
+      checkAdmitOptions(options);
+      const { id, timeoutMs = defaults.timeoutMs, signal, idleMs = defaults.idleMs } = options;
+      const nowMs = this.#ports.clock.monotonicMs();
+      const admission = this.#admissionOf(book, customer, use, options, nowMs);
+      const lenientMs = options.ifUnavailable === "allow" ? timeoutMs : undefined;
+      const care: Care = { idleMs, lenientMs, onUnbooked: book.onUnbooked };
+      const isUsual = timeoutMs === defaults.timeoutMs && signal === undefined;
+      const settle = (result: Decision | QuipuError): void => {
+        // The application may be retrying its own id at this moment, and a cancellation would end that request.
+        const isCancelable = id === undefined;
+        const pass =
+          result instanceof QuipuError
+            ? this.#undecided(admission, care, isCancelable, result)
+            : this.#decided(admission, care, isCancelable, result, nowMs);
+        if (pass instanceof Pass) resolve(pass);
+        else reject(pass);
+        this.#answered();
+      };
+      this.#awaited++;
+      this.#ports.admit(admission, isUsual ? defaultLimit : { timeoutMs, ...(signal && { signal }) }, settle, settle);
+    });
+  }
+
+  #admissionOf({ prefix }: Book, customer: string, use: MeterAmounts, options: AdmitOptions, nowMs: number): Admission {
+    checkCustomer(customer);
+    return {
+      prefix,
+      customer,
+      id: options.id ?? this.#newId(),
+      atMs: this.#ports.serverTimeMs(nowMs),
+      forMs: options.forMs ?? defaults.forMs,
+      use: amountPairs(use, "use"),
+      estimate: amountPairs(options.estimate, "estimate"),
+      per: attributePairs(options.per),
+    };
+  }
+
+  #decided(
+    admission: Admission,
+    care: Care,
+    isCancelable: boolean,
+    decision: Decision,
+    nowMs: number,
+  ): Pass | QuipuError {
+    const isAllowed = decision.verdict === "ALLOWED";
+    if (isAllowed && this.#phase === "open") {
+      const job = new Job(this, admission, care, decision.isOpen ? "open" : "admitted", nowMs);
+      if (decision.isOpen) this.watch(job);
+      return new Pass(admission, decision, job);
+    }
+    // A refused id is not remembered, so a copy of the request that is still on its way could be admitted.
+    if (isCancelable && (isAllowed || decision.isRepeated)) this.#cancel(admission, care);
+    return isAllowed ? closedError("unknown") : new Pass(admission, decision, undefined);
+  }
+
+  #undecided(admission: Admission, care: Care, isCancelable: boolean, error: QuipuError): Pass | QuipuError {
+    const isOutage = this.#phase === "open" && this.#ports.isOutage(error);
+    const mayHaveArrived = error.outcome === "unknown";
+    if (!isOutage || care.lenientMs === undefined) {
+      if (isCancelable && mayHaveArrived) this.#cancel(admission, care);
+      return isOutage ? new Pass(admission, unavailable, undefined, error) : error;
+    }
+    const job = new Job(
+      this,
+      admission,
+      care,
+      mayHaveArrived ? "unanswered" : "unsent",
+      this.#ports.clock.monotonicMs(),
+    );
+    job.trouble = error;
+    // Its known amounts are booked even if the application never finishes it.
+    this.watch(job);
+    return new Pass(admission, allowedUnchecked, job, error);
+  }
+
+  #cancel(admission: Admission, care: Care): void {
+    new Job(this, admission, care, "unanswered", this.#ports.clock.monotonicMs()).endUnheard("CANCEL");
+  }
+
+  /** Finishes a pass that another client has admitted. */
+  finish(book: Book, customer: string, id: string, totals: MeterAmounts): Promise<void> {
+    checkId(id);
+    const admission = this.#admissionOf(book, customer, {}, { id }, this.#ports.clock.monotonicMs());
+    return this.#conclude({
+      admission,
+      ending: "FINISH",
+      isLate: false,
+      totals: amountPairs(totals, "totals"),
+      estimate: noPairs,
+    });
+  }
+
+  resend({ prefix, customer, id, action, atMs, use, per, totals }: UnbookedPass): Promise<void> {
+    checkPrefix(prefix);
+    checkId(id);
+    const sent = this.#admissionOf({ prefix, onUnbooked: undefined }, customer, use, { id, per }, 0);
+    const admission = { ...sent, atMs: checkedAmount(atMs, "pass", "atMs") };
+    if (action !== "finish" && action !== "cancel") throw invalid('pass.action must be "finish" or "cancel"');
+    const ending = action === "cancel" ? "CANCEL" : "FINISH";
+    return this.#conclude({
+      admission,
+      ending,
+      isLate: true,
+      totals: amountPairs(totals, "totals"),
+      estimate: noPairs,
+    });
+  }
+
+  #conclude(report: Report): Promise<void> {
+    this.#awaited++;
+    return new Promise<Decision>((resolve, reject) => this.#ports.report(report, resolve, reject))
+      .then(() => undefined)
+      .finally(() => this.#answered());
+  }
+
+  #answered(): void {
+    this.#awaited--;
+    this.#wakeIfIdle();
+  }
+
+  watch(job: Job): void {
+    if (this.#phase === "closed") return job.abandon(closedError("unknown"));
+    this.#watched.add(job);
+    this.#cancelTimer ??= this.#ports.clock.setTimer(tickMs, this.#onTimer);
+  }
+
+  unwatch(job: Job): void {
+    this.#watched.delete(job);
+    if (job.isLate) {
+      this.#queueOf(job).delete(job);
+      this.#backlog.delete(job);
+    }
+    this.#wakeIfIdle();
+  }
+
+  readonly #onTimer = (): void => {
+    this.#cancelTimer = undefined;
+    this.tick(false);
+    if (this.#watched.size > 0) this.#cancelTimer ??= this.#ports.clock.setTimer(tickMs, this.#onTimer);
+  };
+
+  /** Sends the reports that are due; with `isEager`, all usage. */
+  tick(isEager: boolean): void {
+    const nowMs = this.#ports.clock.monotonicMs();
+    for (const job of this.#watched) job.tick(nowMs, isEager);
+  }
+
+  flushSoon(job: Job): void {
+    if (this.#flushDue.push(job) > 1) return;
+    this.#ports.clock.endOfTurn(() => {
+      const due = this.#flushDue;
+      this.#flushDue = [];
+      for (const each of due) each.flush();
+    });
+  }
+
+  send(job: Job): void {
+    if (!job.isLate) return this.#report(job, false);
+    const queue = this.#queueOf(job);
+    if (!queue.has(job) && queue.size >= backlogMax) {
+      const error = new QuipuError("OVERLOADED", `${backlogMax} passes are already waiting for the server`);
+      return job.isEnding ? job.abandon(error) : job.shed(error);
+    }
+    queue.add(job);
+    this.#backlog.add(job);
+    this.#sendBacklog();
+  }
+
+  #queueOf(job: Job): Set<Job> {
+    return job.isCancellation ? this.#cancellations : this.#late;
+  }
+
+  #sendBacklog(): void {
+    if (this.#backlogInFlight >= backlogInFlightMax) return;
+    for (const job of this.#backlog) {
+      this.#backlog.delete(job);
+      this.#backlogInFlight++;
+      this.#report(job, true);
+      if (this.#backlogInFlight >= backlogInFlightMax) return;
+    }
+  }
+
+  #report(job: Job, isOfBacklog: boolean): void {
+    const report = job.nextReport();
+    let isCalling = true;
+    const settle = (result: Decision | QuipuError): void => {
+      if (this.#phase === "closed") return;
+      if (!(result instanceof QuipuError)) {
+        if (isOfBacklog) this.#queueOf(job).delete(job);
+        job.answered(report, result);
+      } else if (this.#ports.isOutage(result)) job.missed(result);
+      else job.refused(report, result);
+      if (!isOfBacklog) return;
+      this.#backlogInFlight--;
+      // Otherwise the loop that has sent it goes on, and the stack stays flat.
+      if (!isCalling) this.#sendBacklog();
+    };
+    this.#ports.report(report, settle, settle);
+    isCalling = false;
+  }
+
+  renamed(admission: Admission): Admission {
+    return { ...admission, id: this.#newId(), atMs: this.#ports.serverTimeMs(this.#ports.clock.monotonicMs()) };
+  }
+
+  #newId(): string {
+    this.#idStart ??= `${this.#ports.uniqueId().replaceAll("-", "").slice(-idStartLength)}-`;
+    return this.#idStart + (this.#ids++).toString(36);
+  }
+
+  dropped(pass: UnbookedPass, { onUnbooked }: Care): void {
+    // Later, so that a handler that throws cannot disturb the client.
+    if (this.#phase === "open" && onUnbooked !== undefined) return void Promise.resolve(pass).then(onUnbooked);
+    if (this.#dropped.length < droppedMax) this.#dropped.push(pass);
+    else this.#omitted++;
+    const nowMs = this.#ports.clock.monotonicMs();
+    if (this.#phase !== "open" || nowMs - this.#warnedAtMs < warningIntervalMs) return;
+    this.#warnedAtMs = nowMs;
+    const count = this.#dropped.length + this.#omitted;
+    this.#ports.warn(
+      `Quipu may not have booked ${describePass(pass)}: ${pass.reason} (${count} so far; see onUnbooked)`,
+    );
+  }
+
+  /** Refuses new admissions, and finishes all passes. Resolves when the server has them; undefined if there are none. */
+  finishAll(): Promise<void> | undefined {
+    if (this.#phase === "open") this.#phase = "closing";
+    for (const job of [...this.#watched]) {
+      // First, so that a listener can still count the usage so far.
+      if (!job.isEnding) job.stop(closedError("definite"));
+      job.endUnheard("FINISH");
+    }
+    return this.#isIdle ? undefined : new Promise((resolve) => this.#onIdle.push(resolve));
+  }
+
+  /** Gives up on all passes. Call it before their requests are failed. */
+  stop(): void {
+    this.#phase = "closed";
+    this.#cancelTimer?.();
+    for (const job of [...this.#watched]) {
+      const unbooked = job.unbooked(job.trouble?.message ?? "the client was closed");
+      if (job.hasCaller && unbooked !== undefined) this.dropped(unbooked, job.care);
+      job.abandon(closedError("unknown"));
+    }
+  }
+
+  /** Returns what was dropped and not told to a handler, once. `omitted` more have been forgotten. */
+  takeUnbooked(): { readonly passes: readonly UnbookedPass[]; readonly omitted: number } {
+    return { passes: this.#dropped.splice(0), omitted: this.#omitted };
+  }
+
+  get #isIdle(): boolean {
+    return this.#watched.size === 0 && this.#awaited === 0;
+  }
+
+  #wakeIfIdle(): void {
+    if (this.#onIdle.length > 0 && this.#isIdle) for (const wake of this.#onIdle.splice(0)) wake();
+  }
+}
+
+const unavailable: Decision = {
+  verdict: "UNAVAILABLE",
+  plan: null,
+  isOpen: false,
+  retryAfterMs: null,
+  limits: Object.freeze([]),
+  isRepeated: false,
+};
+const allowedUnchecked: Decision = { ...unavailable, verdict: "ALLOWED" };
+
+function closedError(outcome: QuipuError["outcome"]): QuipuError {
+  return new QuipuError("CONNECTION_LOST", "the client is closed", { outcome });
+}
+
+function checkAdmitOptions(options: AdmitOptions): void {
+  checkOptions(options, admitOptions);
+  const { id, ifUnavailable, forMs, idleMs, timeoutMs, signal } = options;
+  if (id !== undefined) checkId(id);
+  if (ifUnavailable !== undefined && ifUnavailable !== "refuse" && ifUnavailable !== "allow")
+    throw invalid('ifUnavailable must be "refuse" or "allow"');
+  if (forMs !== undefined && !(Number.isInteger(forMs) && forMs >= 1000 && forMs <= dayMs))
+    throw invalid(`forMs must be an integer from 1000 to ${dayMs}`);
+  if (idleMs !== undefined && !(typeof idleMs === "number" && idleMs > 0))
+    throw invalid("idleMs must be a number above 0, or Infinity");
+  // The server remembers an id for an hour, and a cancellation has to arrive within it.
+  if (timeoutMs !== undefined && !(typeof timeoutMs === "number" && timeoutMs > 0 && timeoutMs <= 600_000))
+    throw invalid("the timeoutMs of an admission must be a number above 0, and at most 600000");
+  if (signal !== undefined && typeof (signal as Partial<AbortSignal> | null)?.addEventListener !== "function")
+    throw invalid("signal must be an AbortSignal");
+}

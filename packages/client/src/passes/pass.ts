@@ -1,0 +1,144 @@
+/** A pass, as applications use it: the answer to an admission, and the handle of the work that it has admitted. */
+/// <reference lib="esnext.disposable" preserve="true" />
+import { decisionHeaders, decisionProblem, decisionStatus, QuipuError, type Verdict } from "@quipu/core";
+import type { Admission, Decision, LimitState, MeterAmounts } from "./decision.ts";
+import { checkedAmount, invalid, namesOf } from "./input.ts";
+import type { Job } from "./job.ts";
+
+const done: Promise<void> = Promise.resolve();
+
+/**
+ * The answer to {@link Plans.admit}. If it is allowed, count the work with {@link Pass.use}, and end it with
+ * {@link Pass.finish} or `await using`. Until then the pass renews itself, reports its usage about every second, and
+ * grows its estimates.
+ */
+export class Pass implements AsyncDisposable {
+  readonly allowed: boolean;
+  /** Why no decision came in time, or undefined if one did. With `ifUnavailable: "allow"`, the pass is allowed anyway. */
+  readonly outage: QuipuError | undefined;
+  readonly #admission: Admission;
+  readonly #decision: Decision;
+  /** Undefined if it is refused. */
+  readonly #job: Job | undefined;
+  #signal: AbortSignal | undefined = undefined;
+  #ended: Promise<void> | undefined = undefined;
+
+  /** Use {@link Plans.admit}. */
+  constructor(admission: Admission, decision: Decision, job: Job | undefined, outage?: QuipuError) {
+    this.allowed = job !== undefined;
+    this.outage = outage;
+    this.#admission = admission;
+    this.#decision = decision;
+    this.#job = job;
+  }
+
+  get customer(): string {
+    return this.#admission.customer;
+  }
+
+  /** With the customer, it lets another process finish the pass: see {@link Pass.detach}. */
+  get id(): string {
+    return (this.#job?.admission ?? this.#admission).id;
+  }
+
+  get verdict(): Verdict {
+    return this.#decision.verdict;
+  }
+
+  /** Null after an {@link Pass.outage}. */
+  get plan(): string | null {
+    return this.#decision.plan;
+  }
+
+  /** The time after which a retry can succeed. Null unless the verdict is WAIT. */
+  get retryAfterMs(): number | null {
+    return this.#decision.retryAfterMs;
+  }
+
+  /** The customer's limits as of the admission, including those that are not enforced. */
+  get limits(): readonly LimitState[] {
+    return this.#decision.limits;
+  }
+
+  /** The HTTP status for your own caller: 200, 429, 402 (it has to pay) or 503 (no decision came in time). */
+  get status(): 200 | 402 | 429 | 503 {
+    return decisionStatus(this.verdict);
+  }
+
+  /** `RateLimit`, `RateLimit-Policy` and, for a refusal that may pass, `Retry-After`. */
+  get headers(): Record<string, string> {
+    return decisionHeaders(this.#decision);
+  }
+
+  /**
+   * Aborts when the work should stop: it has used all that its quotas and credit allow (the reason has the code
+   * OUT_OF_BOUNDS), or no more usage can be booked. Rates and outages never abort it.
+   */
+  get signal(): AbortSignal {
+    if (this.#signal !== undefined) return this.#signal;
+    const controller = new AbortController();
+    const job = this.#job;
+    if (job === undefined) controller.abort(new QuipuError("OUT_OF_BOUNDS", `the pass was refused: ${this.verdict}`));
+    else if (job.stopReason !== undefined) controller.abort(job.stopReason);
+    else job.onStop = (reason) => controller.abort(reason);
+    return (this.#signal = controller.signal);
+  }
+
+  /** Returns the response to a refused request, with all headers and a problem document. If allowed, it has no body. */
+  response(): Response {
+    const { status, headers } = this;
+    const problem = decisionProblem(this.#decision);
+    if (problem === undefined) return new Response(null, { status, headers });
+    headers["Content-Type"] = "application/problem+json";
+    return new Response(JSON.stringify(problem), { status, headers });
+  }
+
+  /**
+   * Adds to the usage of the pass. It does not wait for the server. `use({})` only shows that the work goes on.
+   * @throws QuipuError INVALID_ARGUMENT (a bad name or amount; the other amounts count), HOLD_ENDED (after `finish`)
+   */
+  use(amounts: MeterAmounts): void {
+    const job = this.#job;
+    if (job === undefined) throw invalid(`the pass was refused (${this.verdict}): check pass.allowed before the work`);
+    if (job.isEnding) throw new QuipuError("HOLD_ENDED", "the pass is finished, so this usage is not booked");
+    job.touch();
+    let failure: unknown;
+    for (const name of namesOf(amounts, "use")) {
+      try {
+        job.use(name, checkedAmount(amounts[name], "use", name));
+      } catch (error) {
+        failure ??= error;
+      }
+    }
+    if (failure !== undefined) throw failure as QuipuError;
+  }
+
+  /**
+   * Books the usage, and gives back the slot and the rest of the estimates. Calling it again, or on a refused pass, is
+   * harmless. It waits through a failover, and the client goes on trying even if it rejects after six minutes. With
+   * `ifUnavailable: "allow"`, it waits only about as long as the admission would.
+   * @throws QuipuError INVALID_ARGUMENT (the plans lack a meter that was used; the others are booked), HOLD_ENDED
+   * (another process has finished the pass with less usage), CONNECTION_LOST
+   */
+  finish(): Promise<void> {
+    return (this.#ended ??= this.#job?.end("FINISH") ?? done);
+  }
+
+  /**
+   * Reports the usage so far and leaves the pass to another process, which ends it with {@link Plans.finish}. It keeps
+   * its slot and estimates for the `forMs` of its admission, and can be finished for a day after that.
+   */
+  detach(): Promise<void> {
+    return (this.#ended ??= this.#job?.end("LEAVE") ?? done);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.finish();
+  }
+
+  /** Has the decision, with amounts as decimal strings. */
+  toJSON(): object {
+    const { allowed, customer, id, verdict, plan, retryAfterMs, limits } = this;
+    return { allowed, customer, id, verdict, plan, retryAfterMs, limits };
+  }
+}
