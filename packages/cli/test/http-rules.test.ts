@@ -38,6 +38,19 @@ rules:
 const put = (body: object): ReturnType<TestApplication["send"]> =>
   http.send("PUT", "/v1/rules", { force: false, dryRun: false, ...body });
 
+test("a file can have rates and windows from first use", async () => {
+  const text =
+    "rules:\n  - { prefix: 'calls:', rate: 600/minute }\n  - { prefix: 'chat:', every: 5h, from: first-use }";
+  const rules = readRules(text, "rules.yaml");
+  await http.send("PUT", "/v1/rules?database=3", { force: false, dryRun: false, rules });
+  expect((await http.send("GET", "/v1/rules?database=3")).body).toMatchObject({ rules });
+  await http.send("PATCH", "/v1/key-rules/calls:1?database=3", { rate: "5/10s" });
+  expect((await http.send("GET", "/v1/key-rules/calls:1?database=3")).body).toEqual({ key: "calls:1", rate: "5/10s" });
+  const { body } = await http.send("POST", "/v1/counters/calls:1:add?database=3", { delta: "6" });
+  expect(body).toMatchObject({ refusal: { key: "calls:1", neverFits: true } });
+  await http.send("PUT", "/v1/rules?database=3", { force: false, dryRun: false, rules: [], prune: "" });
+});
+
 test("a file becomes the rules, which come back as they were written", async () => {
   const rules = readRules(file, "rules.yaml");
   const { status, body } = await put({ rules });

@@ -26,13 +26,18 @@ export interface RuleProperties {
   readonly min?: bigint | number | null;
   readonly max?: bigint | number | null;
   /**
+   * Drains the counter toward 0 at this rate, such as `600/minute` or `5/10s`. `max` is then the burst, and defaults to
+   * the amount of one interval.
+   */
+  readonly rate?: string | null;
+  /**
    * Resets the counter at the start of each window: `day`, `month`, `quarter`, `90s` and others. `zone` and `from` position the
    * windows.
    */
   readonly every?: string | null;
   /** Time zone of the windows, such as `Europe/Berlin`. Default: UTC. */
   readonly zone?: string;
-  /** A date on which a window begins, such as `2027-01-17`. */
+  /** A date on which a window begins, such as `2027-01-17`. With `first-use`, it begins when the counter is created. */
   readonly from?: string;
   /**
    * Keeps what was used in each window for this many periods (1 to 1,000) after it has become final: see
@@ -74,11 +79,14 @@ export interface ListedRule {
 export interface KeyRuleOptions extends ChangeOptions, Pick<RuleProperties, "warnBelow" | "warnAbove"> {
   readonly min?: bigint | number | "rule" | null;
   readonly max?: bigint | number | "rule" | null;
+  /** Replaces the rate of the prefix rule, which must have one. */
+  readonly rate?: string;
 }
 
 export const keyRuleOptions: OptionNames<Omit<KeyRuleOptions, keyof ChangeOptions>> = {
   min: true,
   max: true,
+  rate: true,
   warnBelow: true,
   warnAbove: true,
 };
@@ -100,6 +108,7 @@ export interface KeyRule {
   readonly key: string;
   readonly min?: bigint | null;
   readonly max?: bigint | null;
+  readonly rate?: string;
   readonly warnBelow?: string | null;
   readonly warnAbove?: string | null;
 }
@@ -145,6 +154,7 @@ export function wordsOf(
   return [
     ...value("MIN", rule.min),
     ...value("MAX", rule.max),
+    ...value("RATE", rule.rate),
     ...value("EVERY", rule.every),
     ...value("ZONE", rule.zone),
     ...value("FROM", rule.from),
@@ -189,6 +199,7 @@ export const setKeyRule: Operation = operation("Q.BOUND", (reply) => {
 const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
   MIN: "min",
   MAX: "max",
+  RATE: "rate",
   "WARN BELOW": "warnBelow",
   "WARN ABOVE": "warnAbove",
 };

@@ -15,10 +15,12 @@ export interface RefusalFields {
   readonly bound?: "min" | "max";
   /** OUT_OF_BOUNDS: what is left until that bound, without what other holds have reserved. Negative beyond it. */
   readonly available?: bigint;
-  /** OUT_OF_BOUNDS: the end of the counter's present window. */
+  /** OUT_OF_BOUNDS: the end of the counter's present window. With a rate, the time at which the amount fits. */
   readonly windowEndMs?: number;
   /** OUT_OF_BOUNDS: the earliest end of a hold on the counter. */
   readonly holdEndMs?: number;
+  /** OUT_OF_BOUNDS: set if the amount is more than the burst of a rate, so that no retry can succeed. */
+  readonly neverFits?: true;
   /** HOLD_ENDED and GONE: how the hold has ended. `gone` means that the counter `key` no longer exists. */
   readonly state?: "settled" | "released" | "expired" | "gone";
   /** The index of the operation that has refused a transaction, from 0. Conditions do not count. */
@@ -70,7 +72,7 @@ export function parseRefusalFields(text: string): RefusalFields | undefined {
     if (["key", "field", "bound", "state"].includes(name)) fields[name] = decoded(value);
     else if (["windowEndMs", "holdEndMs", "operation"].includes(name)) fields[name] = Number(value);
     else if (name === "available" && /^-?\d{1,19}$/.test(value)) fields[name] = BigInt(value);
-    else if (name === "isTruncated") fields[name] = true;
+    else if (name === "isTruncated" || name === "neverFits") fields[name] = true;
   }
   // Loggers pass errors to JSON.stringify, which refuses a bigint.
   return Object.defineProperty(fields, "toJSON", { value: toJSON });

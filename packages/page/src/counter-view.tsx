@@ -113,7 +113,7 @@ function Counter(props: CounterViewProps & { readonly amounts: Amounts; readonly
     setChanges((count) => count + 1);
   };
   const tag = hashTagOf(name);
-  const own = balanceOf(name, { ...amounts, ...amounts.counter }, hasWindows(amounts));
+  const own = balanceOf(name, { ...amounts, ...amounts.counter }, hasWindows(amounts) || hasRate(amounts));
   return (
     <>
       <Figures amounts={amounts} />
@@ -141,8 +141,12 @@ function Counter(props: CounterViewProps & { readonly amounts: Amounts; readonly
   );
 }
 
-const hasWindows = ({ rules }: Amounts): boolean =>
-  rules.some(({ property, value }) => property === "EVERY" && value !== "NONE");
+const has =
+  (name: string) =>
+  ({ rules }: Amounts): boolean =>
+    rules.some(({ property, value }) => property === name && value !== "NONE");
+const hasWindows = has("EVERY");
+const hasRate = has("RATE");
 
 function presentBound({ counter, rules }: Amounts, end: "min" | "max"): BoundChoice {
   const own = rules.find(({ property, prefix }) => property === end.toUpperCase() && prefix === null);
@@ -176,13 +180,13 @@ function CounterCurve({ database, name, overview: { day } }: CounterInOverview):
 function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
   const { counter, available, held, adding, room } = amounts;
   const { value, min, max, expiresAtMs } = counter;
-  const isQuota = countsUp({ ...amounts, ...counter }, hasWindows(amounts));
+  const isQuota = countsUp({ ...amounts, ...counter }, hasWindows(amounts) || hasRate(amounts));
   const [reserved, returning] = isQuota ? [adding, held] : [held, adding];
   return (
     <>
       {expiresAtMs !== null && (
         <p class="note">
-          {hasWindows(amounts) ? "Window ends" : "Expires"} {moment(Number(expiresAtMs))}
+          {hasWindows(amounts) ? "Window ends" : hasRate(amounts) ? "Empty" : "Expires"} {moment(Number(expiresAtMs))}
         </p>
       )}
       <dl class="figures">

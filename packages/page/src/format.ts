@@ -59,6 +59,7 @@ export function size(mebibytes: number): string {
 const ruleNames: Readonly<Record<string, string>> = {
   MIN: "Minimum",
   MAX: "Maximum",
+  RATE: "Drains at",
   ONLYUP: "Increase only",
   OVERDRAFT: "Overdraft",
   RETENTION: "Keeps replies for",

@@ -58,6 +58,8 @@ export type Effect =
   | "all nodes lost in a transaction"
   | "lost batches refused"
   | "rules changed"
+  | "counter drained"
+  | "first-use window ended"
   | "rule refused for a counter"
   | "addition refused by a rule"
   | "transaction over shards"

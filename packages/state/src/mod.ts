@@ -136,7 +136,7 @@ export {
 } from "@quipu/tables/rules/words";
 export { isWarningLevel, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { isRate, type Rate } from "@quipu/tables/rules/rate";
-export { RuleSet } from "@quipu/tables/rules/rule-set";
+export { conflictOf, RuleSet } from "@quipu/tables/rules/rule-set";
 export {
   decodeRules,
   retentionMsMax,

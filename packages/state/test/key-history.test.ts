@@ -19,6 +19,7 @@ import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from ".
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { grant, growth, hold, partOf, settleWith, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
+import { rateCommand, rateSchedule } from "./support/rate-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
 
@@ -47,10 +48,11 @@ test.each([
   ["sessions and idempotency keys", fc.oneof(tameOnce, tameSession), 20, 0.02],
   ["holds", holdOperation, 20, 0],
   ["budgets", budgetOperation, 20, 0],
+  ["rates", rateCommand, 20, 0],
 ])("%s: the values are those of a replica", (_, command, count, leastPart) => {
   let [parts, all] = [0, 0];
   fc.assert(
-    fc.property(schedule(command), fc.nat(7), (steps, from) => {
+    fc.property(command === rateCommand ? rateSchedule : schedule(command), fc.nat(7), (steps, from) => {
       const feed = new Feed();
       const log: Logged[] = [];
       let snapshot: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[] = [];

@@ -17,6 +17,7 @@ import { everyRead, Feed, readsOfKeys, runs, schedule, type Step } from "./suppo
 import { hold } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { restoreFrom } from "./support/memory-store.ts";
+import { adopting, rateCommand, rateRules } from "./support/rate-operations.ts";
 import { isOn, withoutPositions } from "./support/views.ts";
 
 const usedSlots = [...new Set([...keyNames, "h1", "h2", "h4", "z", ""].map((name): number => keySlot(bytesOf(name))))];
@@ -147,11 +148,14 @@ test.each([
   ["hashes", tameHashes],
   ["holds", seldom(holdOperation, tameFlush)],
   ["budgets", seldom(budgetOperation, tameFlush)],
+  ["rates, and windows from first use", rateCommand],
 ])("clients see what they would see without the merge: %s", (_, command) => {
   fc.assert(
-    fc.property(schedule(command), plan, (steps, { ofTarget, bytes, restartAt, restartsFrozen }) => {
+    fc.property(schedule(command), plan, rateRules, (steps, { ofTarget, bytes, restartAt, restartsFrozen }, rules) => {
       const shards = new Merging(everySlot.without(SlotSet.of([1, ...ofTarget].map((slot): Slots => [slot, slot]))));
-      const { target, twins, merge } = shards;
+      const { source, target, twins, merge } = shards;
+      if (command === rateCommand)
+        for (const feed of [source, target, ...twins]) feed.apply([adopting(1, rules)], shards.nowMs);
       for (const [at, step] of steps.entries()) {
         shards.apply(step);
         if (at === restartAt) shards.restart();

@@ -5,6 +5,7 @@ import type { RuleProperties } from "@quipu/tables/rules/rule";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
+import { featureLevelOf } from "../src/record/record.ts";
 import { bytes, type Plain } from "./bench.ts";
 import { windowsOf } from "./support/book-bench.ts";
 import { grant, hold, settle, settleWith, windowRule } from "./support/hold-commands.ts";
@@ -170,6 +171,13 @@ describe("a rate", () => {
       "INVALID_ARGUMENT",
       "NOT_AN_INTEGER",
     ]);
+  });
+
+  test("needs feature level 3, like a window from first use", () => {
+    const levelOf = (more: RuleProperties): number => featureLevelOf(windowRule("r", 1_000, more));
+    const ofKey = { type: "setKeyRule", database: 0, key: bytes("r"), change: { rate: perSecond(1) } } as const;
+    const levels = [{}, { rate: perSecond(1) }, { rate: null }, { window: firstUse(1_000) }].map(levelOf);
+    expect([...levels, featureLevelOf(ofKey)]).toEqual([1, 3, 3, 3, 3]);
   });
 
   test("rounds up what drains in a time", () => {

@@ -15,10 +15,20 @@ import { type Command, operationsOf } from "../src/record/command.ts";
 import { RecordBuilder } from "../src/record/record.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameRetries } from "./support/arbitraries.ts";
 import { bookReads, bookSchedule } from "./support/book-operations.ts";
-import { buildRecord, everyRead, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
+import {
+  buildRecord,
+  everyRead,
+  Feed,
+  readsOfKeys,
+  refusalRetentionMs,
+  runs,
+  schedule,
+  type Step,
+} from "./support/harness.ts";
 import { hold } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
+import { rateSchedule } from "./support/rate-operations.ts";
 import { compare, compareReads, isOn, shown, stamped, view } from "./support/views.ts";
 
 const names = [...keyNames, "h1", "h2", "h4", "z", ""];
@@ -141,6 +151,12 @@ describe("both halves go on as the model's", () => {
       fc.property(schedule(command), cut, (steps, drawn) => compareHalves(steps, drawn)),
       runs(count),
     );
+  });
+
+  test("rates, and windows from first use", () => {
+    const afterRules = (steps: readonly Step[], drawn: Cut): void =>
+      compareHalves(steps, { ...drawn, at: Math.max(1, steps.length - 1 - drawn.at) }, readsOfKeys);
+    fc.assert(fc.property(rateSchedule, cut, afterRules), runs(25));
   });
 
   test("the books", () => {

@@ -138,8 +138,10 @@ class AsyncQuipu:
         *,
         min: int | None | EllipsisType = ...,
         max: int | None | EllipsisType = ...,
+        rate: str | None | EllipsisType = ...,
         every: str | None | EllipsisType = ...,
         zone: str | ZoneInfo | EllipsisType = ...,
+        from_first_use: bool = False,
         keep: int | None | EllipsisType = ...,
         overdraft: bool | EllipsisType = ...,
         force: bool = False,
@@ -149,8 +151,11 @@ class AsyncQuipu:
 
         `every` is the window of a quota, such as `day` or `month`, and `keep` the number of periods for which closed
         windows are kept. `overdraft` lets a settlement exceed the bounds. `force` accepts counters that break the rule.
+        With `from_first_use`, each window starts when its counter is created. With a `rate` such as `600/minute`, the
+        counter drains instead, and `max` is the burst.
         """
-        words = properties(MIN=min, MAX=max, EVERY=every, ZONE=zone if zone is ... else str(zone), KEEP=keep)
+        words = properties(MIN=min, MAX=max, RATE=rate, EVERY=every, ZONE=zone if zone is ... else str(zone))
+        words += properties(FROM="first-use" if from_first_use else ..., KEEP=keep)
         if overdraft is not ...:
             words += ["OVERDRAFT"] if overdraft else ["OVERDRAFT", "NONE"]
         await self._send(Request("Q.RULE", "SET", prefix, *words, *(["FORCE"] if force else [])), timeout)
@@ -161,11 +166,15 @@ class AsyncQuipu:
         *,
         min: int | None | EllipsisType = ...,
         max: int | None | EllipsisType = ...,
+        rate: str | EllipsisType = ...,
         idempotency_key: str | None = None,
         timeout: float | None = None,
     ) -> None:
-        """Sets one key's bounds for every window, keeping its current usage. None means unlimited."""
-        bounds = properties(MIN=min, MAX=max)
+        """Sets one key's bounds for every window, keeping its current usage. None means unlimited.
+
+        `rate` replaces the rate of its prefix.
+        """
+        bounds = properties(MIN=min, MAX=max, RATE=rate)
         await self.run("Q.RULE", "SET", key, "EXACT", *bounds, idempotency_key=idempotency_key, timeout=timeout)
 
     async def grant(

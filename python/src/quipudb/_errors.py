@@ -43,8 +43,13 @@ class OutOfBounds(QuipuError):
 
     @property
     def window_end(self) -> datetime | None:
-        """When the quota resets. None if the counter has no windows."""
+        """When the quota resets, or with a rate, when the amount fits. None if there is no such time."""
         return optional_time(self.fields.get("windowEndMs"))
+
+    @property
+    def never_fits(self) -> bool:
+        """True if the amount is larger than the burst of a rate, so no retry can succeed."""
+        return "neverFits" in self.fields
 
     @property
     def hold_end(self) -> datetime | None:

@@ -320,6 +320,8 @@ class KeySearch {
   /** True if two changes are merged into one step. A gap is never merged away, so that it shows in the history. */
   #isSameStep(last: KeyChange, next: KeyChange): boolean {
     const { stepMs } = this.#query;
+    // A counter with a rate would otherwise have a line for each record of its shard.
+    if (last.cause.type === "drain" && next.cause.type === "drain") return true;
     if (stepMs === undefined || last.cause.type === "unknown") return false;
     return Math.floor(last.atMs / stepMs) === Math.floor(next.atMs / stepMs);
   }

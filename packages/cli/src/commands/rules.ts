@@ -33,6 +33,9 @@ A rules file:
       max: 1000
       every: day            # resets at midnight
       zone: Europe/Berlin
+    - prefix: "calls:"
+      rate: 600/minute
+      max: 100              # the burst
     - prefix: "use:"
       every: month
       keep: 12              # for quipu export --windows
@@ -93,6 +96,7 @@ function setCommand(): Command {
     .argument("<KEY>", "full key name")
     .option("--min <N>", "minimum value")
     .option("--max <N>", "maximum value")
+    .option("--rate <RATE>", "rate to use instead of the prefix's, such as 600/minute")
     .option("--warn-below <LIMIT>", "warn below this value, or a share of the maximum such as 10%")
     .option("--warn-above <LIMIT>", "warn above this value")
     .addHelpText(
@@ -101,10 +105,11 @@ function setCommand(): Command {
 Pass "rule" to inherit from the prefix, or "none" to turn a property off.`,
     )
     .action(async (key: string, options: CommonOptions & Omit<KeyRuleDocument, "key">) => {
-      const { endpoint, output, database, min, max, warnBelow, warnAbove } = options;
+      const { endpoint, output, database, min, max, rate, warnBelow, warnAbove } = options;
       const now = await askNode<Bounds>(endpoint, "PATCH", pathOf(key, database), {
         min,
         max,
+        rate,
         warnBelow,
         warnAbove,
       });

@@ -614,7 +614,12 @@ class Generator {
         plain("Q.GRANT", key, `r${steps.length}`, "10", "EXPIRES", values.soon()),
         plain("Q.GRANT", key, `r${steps.length}`, "10", "EXPIRES", values.soon()),
         plain("SET", key, values.amount(), "PXAT", values.soon()),
-        plain("Q.RULE", "SET", key, "EVERY", "10s"),
+        plain(
+          "Q.RULE",
+          "SET",
+          key,
+          ...this.#pick(["EVERY 10s", "EVERY 10s FROM first-use", "RATE 7/100s MAX NONE"]).split(" "),
+        ),
       ]);
       const opening = [
         // Under a rule with windows there are no grants.

@@ -23,7 +23,11 @@ const refusalSchema = z.object({
     .string()
     .optional()
     .describe("The amount left before that bound, excluding what other holds have reserved"),
-  windowEndMs: z.string().optional().describe("When the current window ends, in Unix milliseconds"),
+  windowEndMs: z
+    .string()
+    .optional()
+    .describe("When the current window ends, or with a rate, when the amount fits, in Unix milliseconds"),
+  neverFits: z.boolean().optional().describe("The amount is larger than the burst of a rate, so no retry can succeed"),
   holdEndMs: z.string().optional().describe("When the first hold on the counter expires, in Unix milliseconds"),
   state: z.enum(["settled", "released", "expired", "gone"]).optional().describe("How the hold ended"),
   operation: z.number().int().optional().describe("The zero-based index of the operation in its transaction"),

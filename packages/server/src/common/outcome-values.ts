@@ -102,6 +102,10 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
   switch (detail.type) {
     case "counter":
       return counterText(detail, nowMs);
+    case "overBurst":
+      return `${shown(detail.key)} can take at most ${detail.burst} at once, so this amount never fits`;
+    case "noRate":
+      return `a key rule can only change the rate of its prefix, and ${shown(detail.key)} has none; first set one, such as Q.RULE SET api: RATE 600/minute`;
     case "condition":
       return `the condition on ${shown(detail.key)} is not met, so nothing changed`;
     case "openHolds": {
@@ -195,7 +199,7 @@ function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "gran
     ended: `the grant for ${shown(key)} would expire in the past, so nothing was granted; the expiry is a point in time, not a duration`,
     startsLate: `the grant for ${shown(key)} must start before it expires; nothing was granted`,
     tooLong: `a grant for ${shown(key)} must start and expire within ten years; omit the expiry for credit that never expires`,
-    rule: `${shown(key)} cannot have grants because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
+    rule: `${shown(key)} cannot have grants because its rule has EVERY, RATE, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
     expires: `${shown(key)} has an expiry, so the credit would expire with it; call PERSIST first`,
     tooMany: `${shown(key)} already has ${grantLimits.perCounterMax} grants; wait until one is used up or expires`,
     tooMuch: `the grants of ${shown(key)} can have at most ${Number.MAX_SAFE_INTEGER} remaining in total`,

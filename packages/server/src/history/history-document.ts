@@ -14,7 +14,7 @@ const text = z.string();
 const value = text.nullable().describe("A decimal integer or any other string; null if the counter did not exist");
 const time = text.describe("UTC");
 const operation =
-  'What the request did, such as "add"; "end": an expiry, or the end of a hold or a grant; "unknown": these changes are not in the archive';
+  'What the request did, such as "add"; "end": an expiry, or the end of a hold or a grant; "drain": the counter drained at its rate; "unknown": these changes are not in the archive';
 
 const listedChange = z.object({
   at: time,
@@ -134,6 +134,7 @@ export function historyTable({
 
 const texts: Readonly<Partial<Record<string, string>>> = {
   end: "expired",
+  drain: "drained",
   unknown: "not in the archive",
 } satisfies Partial<Record<ChangeCause["type"], string>>;
 

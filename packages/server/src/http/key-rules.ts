@@ -9,7 +9,7 @@ import { ownRuleLines } from "../resp/commands/rules.ts";
 import { counterName, planCommand } from "./counter-commands.ts";
 import { changeRoute, listQuery, positionText, scanKeys, shard } from "./counters.ts";
 
-const keywords = { min: "MIN", max: "MAX", warnBelow: "WARN BELOW", warnAbove: "WARN ABOVE" } as const;
+const keywords = { min: "MIN", max: "MAX", rate: "RATE", warnBelow: "WARN BELOW", warnAbove: "WARN ABOVE" } as const;
 const names = Object.keys(keywords) as (keyof typeof keywords)[];
 
 const property = (description: string, example: string): z.ZodOptional<z.ZodNullable<z.ZodString>> =>
@@ -23,6 +23,7 @@ const property = (description: string, example: string): z.ZodOptional<z.ZodNull
 const properties = {
   min: property("The minimum; null for none, overriding the prefix rule", "0"),
   max: property("The maximum; null for none", "500"),
+  rate: property("Replaces the rate of the prefix rule; cannot be null", "600/minute"),
   warnBelow: property("Warn below this integer or share of the maximum; null to never warn", "10%"),
   warnAbove: property("Warn above this value; null to never warn", "90%"),
 };

@@ -16,12 +16,19 @@ const flag = (what: string): z.ZodOptional<z.ZodBoolean> => z.boolean().optional
 
 const properties = {
   min: value("Lower bound, as a signed 64-bit decimal integer"),
-  max: value("Upper bound"),
+  max: value("Upper bound; with a rate, the burst, which defaults to the amount of one interval"),
+  rate: value("The counter drains at this rate, such as 600/minute or 5/10s"),
   every: value(
     "The counter resets in each window: minute, hour, day, week, month, quarter, year, or a duration such as 90s",
   ),
   zone: z.string().max(100).optional().describe("Time zone of the windows, such as Europe/Berlin; default UTC"),
-  from: z.string().max(100).optional().describe("A date on which a window starts, such as 2027-01-17"),
+  from: z
+    .string()
+    .max(100)
+    .optional()
+    .describe(
+      "A date on which a window starts, such as 2027-01-17, or first-use to start each window when its counter is created",
+    ),
   keep: value("How many full periods to keep the usage of each closed window, such as 12"),
   warnBelow: value("Warn when the value falls below this integer, or below a percentage of the maximum such as 10%"),
   warnAbove: value("Warn when the value rises above this"),
@@ -45,6 +52,7 @@ export const ruleSchema = z
 const words: readonly (readonly [name: Exclude<keyof RuleDocument, "prefix">, word: string])[] = [
   ["min", "MIN"],
   ["max", "MAX"],
+  ["rate", "RATE"],
   ["every", "EVERY"],
   ["zone", "ZONE"],
   ["from", "FROM"],

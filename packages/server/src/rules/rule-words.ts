@@ -7,8 +7,11 @@ import {
   type KeyRuleChange,
   localAnchorOf,
   namedLengths,
+  parseRate,
   parseWindowWords,
   type Period,
+  type Rate,
+  rateText,
   retentionMsMax,
   type RuleProperties,
   type WarningLevel,
@@ -61,7 +64,7 @@ function wordsOfWarnings(properties: RuleProperties): readonly string[] {
   });
 }
 
-export const rulePropertySyntax: string = `[MIN minimum] [MAX maximum] [EVERY window [ZONE zone] [FROM date]] [KEEP periods] ${warningSyntax} [ONLYUP [NONE]] [OVERDRAFT [NONE]] [RETENTION duration] [REFUSALS duration]`;
+export const rulePropertySyntax: string = `[MIN minimum] [MAX maximum] [RATE amount/interval] [EVERY window [ZONE zone] [FROM date|first-use]] [KEEP periods] ${warningSyntax} [ONLYUP [NONE]] [OVERDRAFT [NONE]] [RETENTION duration] [REFUSALS duration]`;
 
 export interface RuleWords {
   readonly properties: RuleProperties;
@@ -71,13 +74,13 @@ export interface RuleWords {
   readonly force: boolean;
 }
 
-type Value = Int64 | boolean | Window | WarningLevel | null;
+type Value = Int64 | boolean | Rate | Window | WarningLevel | null;
 
 interface Word {
   readonly name: Exclude<keyof RuleProperties, "plans">;
   /** Parses the keyword's value. Absent for a flag. */
-  readonly read?: (args: CommandArguments, index: number) => Int64;
-  readonly show?: (value: Int64) => string;
+  readonly read?: (args: CommandArguments, index: number) => Int64 | Rate;
+  show?(value: Int64 | Rate): string;
 }
 
 /**
@@ -100,6 +103,7 @@ const duration = (msMin: number): Required<Omit<Word, "name">> => ({
 const words: Readonly<Record<string, Word>> = {
   MIN: { name: "minimum", ...bound },
   MAX: { name: "maximum", ...bound },
+  RATE: { name: "rate", read: rateAt, show: rateText },
   ONLYUP: { name: "onlyUp" },
   OVERDRAFT: { name: "overdraft" },
   KEEP: { name: "keep", read: periodsAt, show: int64Format },
@@ -155,7 +159,7 @@ export function sayingNothing(syntax: string): Refusal {
   return new Refusal(`ERR the rule is empty; give at least one property: ${syntax}`);
 }
 
-export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] ${warningSyntax}`;
+export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] [RATE amount/interval] ${warningSyntax}`;
 
 /** Parses a change of the rule for one key, from index `from` on. `RULE` leaves a property to the prefixes again. */
 export function readKeyRuleWords(args: CommandArguments, from: number): KeyRuleChange {
@@ -179,7 +183,7 @@ function keyPropertyAt(
     throw new Refusal(
       "ERR a billing period is set per customer, for example: Q.PERIOD use:{acme} EVERY month FROM 2027-01-17",
     );
-  if (!["MIN", "MAX", "WARN"].includes(keyword)) {
+  if (!["MIN", "MAX", "RATE", "WARN"].includes(keyword)) {
     throw new Refusal(`ERR ${keyword} is not a property of a key rule; expected ${keyRuleSyntax}`);
   }
   const [word, next] = [keywordAt(args, requireOptionValue(args, index)), index + 2];
@@ -188,8 +192,21 @@ function keyPropertyAt(
     const isReset = end !== undefined && keywordAt(args, requireOptionValue(args, index + 1)) === "RULE";
     return isReset ? { given: { [end[1]]: "rule" }, next: next + 1 } : warningsAt(args, index);
   }
+  if (keyword === "RATE") {
+    if (word === "NONE")
+      throw new Refusal(
+        "ERR a key rule cannot turn a rate off; use MAX NONE for no limit, or RATE RULE for the rate of the prefix",
+      );
+    return { given: { rate: word === "RULE" ? "rule" : rateAt(args, index + 1) }, next };
+  }
   const value = word === "RULE" ? "rule" : word === "NONE" ? null : int64At(args, index + 1);
   return { given: keyword === "MIN" ? { minimum: value } : { maximum: value }, next };
+}
+
+function rateAt(args: CommandArguments, index: number): Rate {
+  const rate = parseRate(textAt(args, index));
+  if (typeof rate === "string") throw new Refusal(`ERR ${rate}`);
+  return rate;
 }
 
 function periodsAt(args: CommandArguments, index: number): number {
@@ -277,11 +294,11 @@ export function ruleText(properties: RuleProperties): string {
 export function wordsOfRule(properties: RuleProperties): readonly string[] {
   const { window } = properties;
   const every = window === undefined ? [] : ["EVERY", ...(window === null ? ["NONE"] : windowText(window).split(" "))];
-  const others = Object.entries(words).flatMap(([keyword, { name, show }]) => {
-    const value = properties[name];
+  const others = Object.entries(words).flatMap(([keyword, word]) => {
+    const value = properties[word.name];
     if (value === undefined) return [];
     if (value === null || value === false) return [keyword, "NONE"];
-    return show === undefined ? [keyword] : [keyword, show(value as Int64)];
+    return word.show === undefined ? [keyword] : [keyword, word.show(value as Int64 | Rate)];
   });
   return [...others, ...every, ...wordsOfWarnings(properties)];
 }

@@ -6,6 +6,7 @@
 import { type Clock, QuipuError, sleep } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import {
+  conflictOf,
   type CounterMachine,
   decodeRules,
   firstBreaches,
@@ -123,6 +124,12 @@ function refuseUnusable(list: RuleList): void {
     );
   }
   const set = new RuleSet(list);
+  for (const { database, prefix } of list.rules) {
+    const [one, other] = conflictOf(set.ruleFor(database, prefix)) ?? [];
+    if (one === undefined) continue;
+    const text = `keys that start with ${decodeUtf8(prefix)} would have both ${one} and ${other}; remove one of them, for example with ${other} NONE`;
+    throw new QuipuError("INVALID_ARGUMENT", text);
+  }
   const idle = list.rules.find(({ database, prefix, keep }) => keep && set.ruleFor(database, prefix).window === null);
   if (idle !== undefined) {
     const text = `keys that start with ${decodeUtf8(idle.prefix)} would have KEEP, but no windows to keep; add EVERY, or use KEEP NONE`;

@@ -156,6 +156,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "all nodes lost in a transaction": (swarm) => swarm.losesAllNodes && swarm.shards > 1,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
+  "counter drained": ({ changesRules, upgrades }) => changesRules && !upgrades,
+  "first-use window ended": ({ changesRules, upgrades }) => changesRules && !upgrades,
   "rule refused for a counter": runs("quotas"),
   "addition refused by a rule": runs("quotas"),
   "transaction over shards": hasShards,

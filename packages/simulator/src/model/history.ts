@@ -75,7 +75,7 @@ export class History extends RecordHistory {
   protected override replay(lsn: number, bytes: Uint8Array, header: NaiveHeader): void {
     const expected = new Map<string, ExpectedReply[]>();
     this.#expected.set(lsn, expected);
-    const applied = this.model.beginRecord(lsn, header);
+    const applied = this.model.beginRecord(lsn, header, (effect) => this.#effects.count(effect));
     const verdict = this.reference.beginRecord(toLsn(lsn), bytes);
     check(
       applied === (verdict === "apply"),

@@ -57,10 +57,21 @@ export class NaiveModel {
   /**
    * Begins a record and removes expired counters. Returns false, and does nothing, if the record must not be applied.
    */
-  beginRecord(lsn: number, header: NaiveHeader): boolean {
+  beginRecord(
+    lsn: number,
+    header: NaiveHeader,
+    onEffect: (effect: "counter drained" | "first-use window ended") => void,
+  ): boolean {
     if (!this.#model.admits(header)) return false;
     this.#point = { lsn, step: 0 };
+    const { state } = this.#model;
+    const before = [...state.counters];
     this.#model.beginRecord({ lsn, ...header });
+    for (const [name, { database, key, value, drain }] of before) {
+      if (state.counters.get(name)?.value === value) continue;
+      if (drain !== undefined) onEffect("counter drained");
+      else if (state.timesOf(database, key)?.window.fromFirstUse === true) onEffect("first-use window ended");
+    }
     if (header.clockMs > this.logTimeMs) this.#recordsInDoubt.add(lsn);
     this.#keepVersions();
     return true;

@@ -1,6 +1,7 @@
 /**
  * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and
- * clients only add to them, set and read them, and give them limits of their own. Others keep books.
+ * clients only add to them, set and read them, and give them limits of their own. Others keep books. Those of the
+ * family `r` drain at a rate, and those of `f` have windows that begin at first use.
  */
 import type { Random } from "@quipu/core";
 import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
@@ -9,6 +10,8 @@ import { BookCommands, usageKeys } from "./book-commands.ts";
 import { millisecondWindow } from "./windows.ts";
 
 const quotaKeys = ["q0", "q1", "q2"] as const;
+/** Nobody reads these outside the log, where a counter has drained further than the model knows. */
+const paceKeys = ["r0", "r1", "f0"] as const;
 /** The length of a quota's window: short, so that many end during a run. */
 const windowMs = 210;
 const quota = 12;
@@ -23,12 +26,14 @@ export class RuleWorkload {
   /** All keys that may have a rule. */
   readonly #keys: readonly Uint8Array[];
   readonly #books: BookCommands;
+  readonly #hasRates: boolean;
   #version = 0;
 
-  /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. */
-  constructor(random: Random, otherKeys: readonly string[]) {
+  /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. `hasRates` needs feature level 3. */
+  constructor(random: Random, otherKeys: readonly string[], hasRates: boolean) {
+    this.#hasRates = hasRates;
     this.#random = random;
-    this.#keys = [...quotaKeys, ...usageKeys, ...otherKeys].map(bytesOf);
+    this.#keys = [...quotaKeys, ...paceKeys, ...usageKeys, ...otherKeys].map(bytesOf);
     this.#books = new BookCommands(random);
   }
 
@@ -39,6 +44,7 @@ export class RuleWorkload {
     if (kind === 0) return this.#change();
     // A node sends this command after a change of the rules.
     if (kind === 1) return this.#settling();
+    if (this.#hasRates && random.chance(1, 3)) return this.#paced();
     if (random.chance(1, 2)) return this.#books.next(nowMs);
     const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
     if (kind === 3) {
@@ -54,6 +60,12 @@ export class RuleWorkload {
     return { type: "set", ...on, value, condition: "always", returnPrevious: true, expiry: { type: "in", ms: 5 } };
   }
 
+  #paced(): Command {
+    const random = this.#random;
+    const [key, delta] = [bytesOf(paceKeys[random.below(paceKeys.length)] as string), 1 + random.below(4)];
+    return { type: "add", database: 0, key, delta };
+  }
+
   /**
    * Returns a new list of rules, with bounds for keys that other clients use and that already have values. The windows
    * stay the same.
@@ -66,6 +78,11 @@ export class RuleWorkload {
       { database: 0, prefix: bytesOf("q"), maximum: quota, window, warnAbove },
       ...this.#books.rules(),
     ];
+    if (this.#hasRates) {
+      const rate = { amount: 3 + random.below(20), intervalMs: 1_000 };
+      rules.push({ database: 0, prefix: bytesOf("r"), maximum: quota, rate });
+      rules.push({ database: 0, prefix: bytesOf("f"), maximum: quota, window: { ...window, fromFirstUse: true } });
+    }
     for (const prefix of ["m", "m1", "c", "c1"]) {
       if (random.chance(1, 2)) continue;
       const minimum = random.chance(1, 3) ? null : -random.below(40);

@@ -36,6 +36,7 @@ export interface WorkloadShape {
   readonly flushes: boolean;
   /** Clients also change the rules, and write under quotas. */
   readonly changesRules: boolean;
+  readonly upgrades: boolean;
   /** Clients also count in hashes. */
   readonly usesHashes: boolean;
 }
@@ -63,7 +64,7 @@ export class Workload {
     this.#versionOf = versionOf;
     this.#random = random;
     this.#swarm = swarm;
-    this.rules = swarm.changesRules ? new RuleWorkload(random, mixedKeys(swarm)) : undefined;
+    this.rules = swarm.changesRules ? new RuleWorkload(random, mixedKeys(swarm), !swarm.upgrades) : undefined;
   }
 
   /** Returns the commands that set the bounds. Clients repeat them until they are acknowledged. */

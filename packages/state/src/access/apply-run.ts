@@ -14,7 +14,7 @@ import {
   isFieldDatabase,
 } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import type { RunOutcome } from "@quipu/tables/common/outcome";
+import type { OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 import { type EffectiveRule, keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
@@ -63,6 +63,10 @@ export function applyRun(
     return refuse(run, timeInDoubt.code);
   }
   if (database >= firstFieldDatabase && isOfKeptHash(state, database, bytes, start, end)) return refuse(run, "KEPT");
+  if (database >= firstFieldDatabase && isFieldUnderRate(state, database, bytes, start, end)) {
+    run.detail = notACounter.detail;
+    return refuse(run, notACounter.code);
+  }
   const found = counters.lookup(database, bytes, start, end, hash);
   const isPresent = found >= 0 && counters.isPresent(found);
   if (isPresent && !counters.isInteger(found)) return refuseValue(state, run, found);
@@ -119,6 +123,27 @@ function isOfKeptHash(state: State, database: number, bytes: Uint8Array, start: 
   if (!rules.hasKeep) return false;
   const rule = rules.inherited(clientDatabaseOf(database), clientKeyOf(database, bytes, start, end));
   return keepsWindows(rule) && mayHaveField(state, database, bytes, start, end);
+}
+
+/** The error for a hash or a set under a rule with a rate. */
+export const notACounter: Extract<OutcomeValue, { readonly type: "error" }> = {
+  type: "error",
+  code: "WRONG_TYPE",
+  detail: { type: "collection", problem: "rate" },
+};
+
+/** True for a field whose hash is under a rate. Only a key can drain, because it goes when it is empty. */
+export function isFieldUnderRate(
+  { counters: { rules } }: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+): boolean {
+  return (
+    rules.hasRates &&
+    rules.inherited(clientDatabaseOf(database), clientKeyOf(database, bytes, start, end)).rate !== null
+  );
 }
 
 /** Returns the rule of a key. `id` is the id of the key, live or not, or -1 if it has none. */

@@ -30,6 +30,9 @@ export function detailOfRefusal(state: State, id: number, addition: Addition): E
       ? delta < 0
       : BigInt(balance.value) + BigInt(delta) + BigInt(balance.down) < minimum;
   const end = isTooLow ? minimumEnd : maximumEnd;
+  const available = amountLeft({ ...balance, minimum, maximum }, end);
+  if (balance.rate !== null && !isTooLow && delta > maximum)
+    return { type: "overBurst", key: refusedName(key), available, burst: maximum };
   return {
     type: "counter",
     key: refusedName(clientKeyOf(database, key)),
@@ -37,7 +40,7 @@ export function detailOfRefusal(state: State, id: number, addition: Addition): E
     end,
     value: balance.value,
     held: amountReserved(balance, end),
-    available: amountLeft({ ...balance, minimum, maximum }, end),
+    available,
     holdEndMs: balance.holds > 0 ? state.counters.held.nextEndMs(id) : 0,
     windowEndMs: balance.rate === null ? balance.windowEndMs : isPresent ? fitsAtMs(state, id, balance, delta) : 0,
   };

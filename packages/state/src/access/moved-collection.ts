@@ -7,6 +7,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { State } from "@quipu/tables/state";
+import { notACounter } from "./apply-run.ts";
 import { refusalOfEntry } from "./bounds.ts";
 import { refusalOfValue } from "./hold-refusal.ts";
 import { entrySteps, fieldsOf, sizeOfKey } from "./key-image.ts";
@@ -78,6 +79,7 @@ export function refusalOfMoved(state: State, target: KeyName, moved: MovedCollec
   const { database, key } = target;
   const bytes = key.length + movedBytesOf(moved, key.length);
   budget.spend(moved.fields.length * entrySteps + (bytes >> 3));
+  if (counters.rules.inherited(database, key).rate !== null) return notACounter;
   if (moved.type !== "hash" && refusalOfEntry(counters, target, collectionValue) !== null)
     return failure("WRONG_TYPE", { type: "collection", problem: "bounded" });
   for (const { name, value } of moved.fields) {

@@ -16,6 +16,8 @@ function textOfDetail(detail: ErrorDetail): string {
   if (detail.type === "condition" || detail.type === "openHolds") return refusedNameText(detail.key);
   if (detail.type === "goneCounter") return `${refusedNameText(detail.key)}&state=gone`;
   if (detail.type === "endedHold") return `${refusedNameText(detail.id)}&state=${detail.how}`;
+  if (detail.type === "overBurst")
+    return `${refusedNameText(detail.key)}&bound=max&available=${detail.available}&neverFits=true`;
   if (detail.type !== "counter") return "";
   const { key, field, end, available, windowEndMs, holdEndMs } = detail;
   const times =
@@ -31,6 +33,7 @@ export const collectionTexts: Readonly<Record<CollectionProblem, string>> = {
   bounded: "the key has bounds or open holds, so it cannot be a set or sorted set; use another key",
   full: "a set or sorted set can have at most 10,000,000 members; split it across several keys",
   longMember: "a member can be at most 16 KiB; store an id or a digest instead",
+  rate: "the rule of this key has RATE, so it can only be a counter; use another key",
   rename:
     "RENAME can move a hash, set or sorted set of at most 1 MiB (about 10,000 fields or members); copy it in batches instead",
 };

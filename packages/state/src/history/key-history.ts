@@ -410,11 +410,16 @@ export class KeyHistory {
     const after = typeof found === "object" && found !== null ? found.slice() : found;
     const holds = this.#noteHolds(cause, held);
     const atMs = this.#machine.logTimeMs;
+    const isDrain = cause.type === "end" && held === this.#held && this.#machine.drains(this.#options.name);
     const change: KeyChange = {
       position: this.#position,
       atMs,
       node: this.#header.node,
-      cause: { ...cause, holds: holds.map(({ id, owner }) => ({ id: idOf(id), owner })) },
+      cause: {
+        ...cause,
+        type: isDrain ? "drain" : cause.type,
+        holds: holds.map(({ id, owner }) => ({ id: idOf(id), owner })),
+      },
       requests,
       before,
       after,
@@ -669,10 +674,10 @@ interface PastSettlement {
 
 export interface ChangeCause {
   /**
-   * The operation on the key. "end" means that an expiry or a deadline was reached; "unknown" means that records are
-   * missing.
+   * The operation on the key. "end" means that an expiry or a deadline was reached, "drain" that the counter has
+   * drained at its rate, and "unknown" that records are missing.
    */
-  readonly type: Operation["type"] | "grow" | "transaction" | "end" | "unknown";
+  readonly type: Operation["type"] | "grow" | "transaction" | "end" | "drain" | "unknown";
   /** The user who sent the request. Null if no user did, or the log does not say. */
   readonly user: string | null;
   /** The idempotency key of the request. */

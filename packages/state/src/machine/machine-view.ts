@@ -330,6 +330,12 @@ export abstract class MachineView {
     return id < 0 || counters.expiresAt(id) < 0 ? Infinity : counters.expiresAt(id);
   }
 
+  /** True if the key exists, and drains at a rate. */
+  drains({ database, key }: KeyName): boolean {
+    const id = this.state.counters.find(database, key);
+    return id >= 0 && this.state.counters.rates.drains(id);
+  }
+
   /** The parts of cross-shard holds whose primary shards must be asked if the hold has ended. */
   get overdueHoldParts(): Iterable<{ readonly name: KeyName; readonly primary: KeyName }> {
     return this.state.holds.overdueParts();
@@ -348,7 +354,13 @@ export abstract class MachineView {
   /** Lets a search check the next slice of counters or holds. Returns false if there are no more. */
   search(search: { scan(state: State): boolean }): boolean {
     if (this.isDiscarded) throw new QuipuError("OVERLOADED", "the state of this replica is being replaced; retry");
-    return search.scan(this.state);
+    const { context } = this.state;
+    context.readTimeMs = this.presentMs;
+    try {
+      return search.scan(this.state);
+    } finally {
+      context.readTimeMs = 0;
+    }
   }
 
   /**

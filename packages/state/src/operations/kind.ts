@@ -25,6 +25,8 @@ interface Kind<Operation extends { readonly type: string }> {
    * `featureLevelMax`.
    */
   readonly level: number;
+  /** True if this operation has a field that came with feature level 3, although its kind is older. */
+  needsVersion2?(operation: Operation): boolean;
   /**
    * The type that its keys must have if they exist; others get WRONG_TYPE. Default: counters and strings. "anything" is
    * also for operations whose keys are names of holds and locks. "nothing" is for names that stand for no stored

@@ -7,6 +7,7 @@
  */
 import { type ByteReader, type ByteWriter, codec, DecodeError, type ErrorCode, OutOfSteps } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { firstFieldDatabase, hashNameOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { failure, isEncodable, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
@@ -15,7 +16,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import { keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode, KeyIntents } from "@quipu/tables/storage/intents";
-import { mayHaveField } from "../access/apply-run.ts";
+import { isFieldUnderRate, mayHaveField, notACounter } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
 import { isKeyInDoubt, isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import { bucketKinds } from "./buckets.ts";
@@ -153,7 +154,8 @@ export function returnsValues(operation: Operation): boolean {
 
 /** The feature level that a reader of the operation needs. */
 export function levelOf(operation: Operation): number {
-  return kindOf(operation).level;
+  const kind = kindOf(operation);
+  return kind.needsVersion2?.(operation) === true ? version2Level : kind.level;
 }
 
 /**
@@ -260,6 +262,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   if (kind.mode !== "read") {
+    if (writesFieldUnderRate(state, operation)) return notACounter;
     const refusal = refusalByRule(state, operation, kind);
     return refusal === undefined ? applyWrite(state, operation, kind) : failure(refusal);
   }
@@ -333,6 +336,14 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
     isWrong ||= id >= 0 && collections.typeOf(id) !== type;
   });
   return isWrong;
+}
+
+/** A hash that is older than the rate of its key can only lose fields. */
+function writesFieldUnderRate(state: State, operation: Operation): boolean {
+  if ((operation.database ?? 0) < firstFieldDatabase || operation.type === "delete") return false;
+  let isFound = false;
+  eachKey(operation, (database, key) => void (isFound ||= isFieldUnderRate(state, database, key)));
+  return isFound;
 }
 
 /** Returns the error code if the rule of a key allows only additions, and the operation is none. */

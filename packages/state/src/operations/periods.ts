@@ -57,7 +57,7 @@ function rulesOf({ counters: { rules }, budget }: State, { database, key }: KeyN
   return [prefix, ...longer.map((rule) => rule.prefix)]
     .map((each) => rules.given.ruleFor(database, each))
     .filter(({ times }) => times?.followsPeriod !== false)
-    .filter(({ window }) => window !== null)
+    .filter(({ window }) => window !== null && window.fromFirstUse !== true)
     .sort((left, right) => lengthOf(right) - lengthOf(left));
 }
 

@@ -30,6 +30,7 @@ import {
   ok,
   one,
   type OutcomeValue,
+  refusedName,
   textOutcome,
   zero,
 } from "@quipu/tables/common/outcome";
@@ -50,6 +51,10 @@ import { allKeys, define, keysFields, oneKey } from "./kind.ts";
 const adoptRules = define("adoptRules", { database: databaseOrAll, list: rulesCodec }).writes({
   opcode: 32,
   level: 1,
+  needsVersion2: ({ list }) =>
+    list.rules.some(
+      ({ rate, window, plans }) => rate !== undefined || plans !== undefined || window?.fromFirstUse === true,
+    ),
   // It covers a whole database, so it waits for all transactions that were prepared under the old rules.
   keys: null,
   apply(state, { list }) {
@@ -97,6 +102,7 @@ const listRules = define("listRules", { database: databaseCodec, prefix: codec.b
 const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).writes({
   opcode: 25,
   level: 1,
+  needsVersion2: ({ change }) => change.rate !== undefined,
   keys: oneKey,
   growsOnly: () => true,
   apply(state, operation) {
@@ -110,7 +116,9 @@ const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).
     const own = changedRule(counters.keyRules.get(database, key), change);
     const isValid = isWarningLevel(own.warnBelow) && isWarningLevel(own.warnAbove);
     if (database >= systemDatabase || !isValid) return failure("INVALID_ARGUMENT");
-    const { minimum, maximum } = withKeyRule(counters.rules.withoutKeyRule(database, key), own);
+    const { minimum, maximum, rate } = withKeyRule(counters.rules.withoutKeyRule(database, key), own);
+    if (typeof change.rate === "object" && rate === null)
+      return failure("INVALID_ARGUMENT", { type: "noRate", key: refusedName(key) });
     if (!isEmptyRule(change)) {
       if (minimum !== null && maximum !== null && minimum > maximum)
         return failure("INVALID_ARGUMENT", { type: "crossedBounds", minimum, maximum });
@@ -188,6 +196,8 @@ const ruleOf = define("ruleOf", keyFields).reads({
     };
     addLine("minimum", "MIN", rule.minimum === null ? textOutcome("NONE") : integer(rule.minimum));
     addLine("maximum", "MAX", rule.maximum === null ? textOutcome("NONE") : integer(rule.maximum));
+    const rate = own.rate ?? rule.rate;
+    addLine("rate", "RATE", textOutcome(rate === null ? "NONE" : `${rate.amount}/${rate.intervalMs}ms`));
     for (const [name, word] of others) {
       const source = rule.sources[name];
       const value = rule[name];

@@ -17,6 +17,7 @@ import {
   unmet,
 } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
+import { notACounter } from "../access/apply-run.ts";
 import { refusalOfStep } from "../access/bounds.ts";
 import { listSteps, slotPageKeys } from "../access/key-search.ts";
 import { scoreInSet, SortedSet } from "../collections/sorted-set.ts";
@@ -91,6 +92,7 @@ function allows(conditions: ScoreConditions, present: number | undefined, next: 
 
 /** Stores new members or scores. A key under bounds cannot have any, because the bounds would not hold for them. */
 function commitAdded(state: State, name: KeyName, set: SortedSet): OutcomeValue | undefined {
+  if (state.counters.rules.inherited(name.database, name.key).rate !== null) return notACounter;
   if (refusalOfStep(state.counters, name, set.id, collectionValue) !== null)
     return failure("WRONG_TYPE", { type: "collection", problem: "bounded" });
   if (set.size > state.limits.membersMax) return failure("VALUE_TOO_LARGE", { type: "collection", problem: "full" });

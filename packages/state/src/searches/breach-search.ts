@@ -57,7 +57,7 @@ export class BreachSearch {
       const database = counters.database(id);
       const isOther =
         clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database) || isCompanionDatabase(database);
-      if (isOther || !state.owns(id) || counters.collections.typeOf(id) === "hash") continue;
+      if (isOther || !state.owns(id)) continue;
       // A set counts once, not with each of its pages. The fields of a deleted hash do not count at all.
       const owner = counters.fields.ownerOf(id);
       if (owner >= 0 && counters.collections.typeOf(owner) !== "hash") continue;
@@ -89,13 +89,18 @@ export class BreachSearch {
   #leaves(counters: KeyStore, id: number, { database, key }: KeyName): boolean {
     const before = this.#present.ruleFor(database, key);
     const after = this.#next.ruleFor(database, key);
+    const getsRate = after.rate !== null && before.rate === null;
+    if (getsRate && (!counters.isInteger(id) || counters.grants.has(id))) return true;
+    // The fields of a hash count for it, and a counter that is above a lower burst drains by itself.
+    if (counters.collections.typeOf(id) === "hash" || (after.rate !== null && !getsRate)) return false;
     const isNew = (end: "minimum" | "maximum"): boolean =>
       after[end] !== before[end] && counters.keyRules.get(database, key)[end] === undefined;
     const value = counters.value(id);
     const down = counters.held.sum(id, minimumEnd);
     const mustGrow = after.onlyUp && !before.onlyUp;
-    // An expiry that comes from a window does not count, because it is removed with the window.
-    const expires = after.window === null && before.window === null && counters.expiresAt(id) >= 0;
+    // An expiry that comes from a window or a rate does not count, because it is removed with them.
+    const expires =
+      after.window === null && before.window === null && before.rate === null && counters.expiresAt(id) >= 0;
     if (mustGrow && (typeof value === "object" || expires || down !== 0)) return true;
     const minimum = isNew("minimum") ? after.minimum : null;
     const maximum = isNew("maximum") ? after.maximum : null;

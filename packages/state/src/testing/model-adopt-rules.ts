@@ -7,11 +7,12 @@ import { error, type Expected, integer } from "./replies.ts";
 import { textOf } from "./text.ts";
 
 export function adoptRules(state: ModelState, list: RuleList): Expected {
-  // Windows and ONLYUP decide when a counter ends. If they are the same for all prefixes, they are for all keys.
+  // Windows, rates and ONLYUP decide when a counter ends. If they are the same for all prefixes, they are for all keys.
   const endOf = (rules: RuleList, database: number, prefix: string): string =>
     JSON.stringify([
       ruled(rules, database, prefix, "window") ?? null,
       ruled(rules, database, prefix, "onlyUp") === true,
+      Boolean(ruled(rules, database, prefix, "rate")),
     ]);
   // KEEP and MAX decide what remains of a window.
   const remainsOf = (rules: RuleList, database: number, prefix: string): string => {
@@ -44,11 +45,15 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   enterAll("booked");
   state.adopted = [...state.adopted, { list, sinceMs: state.logTimeMs }];
   if (!isChanged) return integer(1);
-  state.areWindowsSettled = !list.rules.some(({ window, onlyUp }) => (window ?? null) !== null || onlyUp === true);
+  state.areWindowsSettled = !list.rules.some(
+    ({ window, rate, onlyUp }) => (window ?? rate ?? null) !== null || onlyUp === true,
+  );
   // Existing counters keep their values, and expire with the current window. Those that may only grow never expire
   // without a window.
   for (const [id, counter] of state.counters) {
-    const expiresAtMs = state.windowEndMs(counter.database, counter.key);
+    const endMs = state.windowEndMs(counter.database, counter.key);
+    const isOwn = ruled(list, counter.database, counter.key, "window")?.fromFirstUse === true;
+    const expiresAtMs = isOwn ? Math.min(endMs as number, counter.expiresAtMs ?? Infinity) : endMs;
     const mayOnlyGrow = ruled(list, counter.database, counter.key, "onlyUp") === true;
     if (expiresAtMs !== undefined || mayOnlyGrow) state.counters.set(id, { ...counter, expiresAtMs });
   }

@@ -51,7 +51,10 @@ function windowOf(state: ModelState, { database, key, value, born, expiresAtMs }
   const [endMs, times] = [expiresAtMs as number, state.timesOf(database, key)];
   const isHeld = holdsIn(state, key, born).length > 0;
   return {
-    startMs: Math.max(0, times?.at(endMs - 1).startMs as number),
+    startMs: Math.max(
+      0,
+      times?.window.fromFirstUse ? endMs - times.window.count : (times?.at(endMs - 1).startMs as number),
+    ),
     endMs,
     used: value as bigint,
     limit: state.boundsOf(database, key).maximum,

@@ -46,7 +46,9 @@ function rulesOf(
   return [prefixOf(name), ...longer]
     .flatMap((prefix) => {
       const window = ruled(state.rules, database, prefix, "window");
-      return window ? { prefix, window, keep: state.keepOf(database, prefix) ?? 0 } : [];
+      return window && window.fromFirstUse !== true
+        ? { prefix, window, keep: state.keepOf(database, prefix) ?? 0 }
+        : [];
     })
     .sort((left, right) => lengthMsOf(right.window) - lengthMsOf(left.window));
 }

@@ -1,6 +1,7 @@
 /** Models the refusals while the writer's clock is more than a second ahead of log time, and not trusted. */
 import type { Operation } from "../operations/operations.ts";
 import { openHoldsOn, partCount } from "./model-held.ts";
+import { rateFor } from "./model-rates.ts";
 import type { ModelState } from "./model-state.ts";
 import { error, type Expected } from "./replies.ts";
 import { hashOf, keysOf, textOf } from "./text.ts";
@@ -13,6 +14,8 @@ export function isKeyInDoubt(state: ModelState, database: number, key: string): 
   if (!hasDoubt(state)) return false;
   if (database >= 32) return isKeyInDoubt(state, database - 32, hashOf(database, key).key);
   const counter = state.get(database, key);
+  if (rateFor(state, database, key) !== undefined) return true;
+  if (counter === undefined && state.timesOf(database, key)?.window.fromFirstUse === true) return true;
   const ends = [
     counter?.expiresAtMs ?? state.windowEndMs(database, key) ?? Infinity,
     ...(counter?.grants ?? []).flatMap((each) =>

@@ -52,6 +52,7 @@ export function grant(state: ModelState, operation: Variant<"grant">): Expected 
   const isForbidden =
     keyExpiresAtMs !== undefined ||
     state.windowEndMs(database, key) !== undefined ||
+    Boolean(ruled(state.rules, database, key, "rate")) ||
     ruled(state.rules, database, key, "onlyUp") === true ||
     (state.boundsOf(database, key).minimum ?? 0n) > 0n;
   const isInTime =

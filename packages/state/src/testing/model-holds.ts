@@ -16,6 +16,7 @@ import {
   partCount,
 } from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
+import { drainingRate, rateFor } from "./model-rates.ts";
 import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
@@ -189,7 +190,8 @@ function reserve(state: ModelState, database: number, key: string, delta: bigint
   const first = state.firstValue(database, key);
   if (hasWindows && isMissing && !isOutside(first, state.boundsOf(database, key)))
     state.put(database, key, first, undefined);
-  const { born = null, expiresAtMs } = state.get(database, key) ?? {};
+  const counter = state.get(database, key);
+  const { born = null, expiresAtMs } = counter === undefined || drainingRate(state, counter) ? {} : counter;
   return { delta, born, serial: state.nextSerial(), windowEndMs: hasWindows ? expiresAtMs : undefined };
 }
 
@@ -562,7 +564,7 @@ function isQuota(state: ModelState, { database, key }: CounterName): boolean {
     state.boundsOf(database, key).minimum === undefined,
     state.windowEndMs(database, key) !== undefined,
   ];
-  return signs.filter(Boolean).length >= 2;
+  return signs.filter(Boolean).length >= 2 || rateFor(state, database, key) !== undefined;
 }
 
 export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo">): Expected {

@@ -241,6 +241,11 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     const word = { minimum: "MIN", maximum: "MAX" }[property];
     return [array(text(word), value, isOwn || rule === undefined ? nil : text(textOf(rule.prefix)))];
   });
+  const ofRate = longestWith(state.rules, database, name, "rate");
+  const rate = own.rate ?? ofRate?.rate;
+  const rateText = text(rate ? `${rate.amount}/${rate.intervalMs}ms` : "NONE");
+  if (rate !== undefined)
+    lines.push(array(text("RATE"), rateText, own.rate || !ofRate ? nil : text(textOf(ofRate.prefix))));
   const others = {
     onlyUp: "ONLYUP",
     overdraft: "OVERDRAFT",

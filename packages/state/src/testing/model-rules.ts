@@ -1,5 +1,6 @@
 /** The rules as the documentation describes them: each property from the longest prefix that has it. */
 import type { KeyRule } from "@quipu/tables/rules/key-rule";
+import type { Rate } from "@quipu/tables/rules/rate";
 import type { Rule, RuleList, RuleProperties } from "@quipu/tables/rules/rule";
 import { hashOf, textOf } from "./text.ts";
 
@@ -25,19 +26,28 @@ export function longestWith(
   property: keyof RuleProperties,
 ): Rule | undefined {
   if (database >= 32) {
-    // A field has the rule of its hash, but only the hash expires.
+    // A field has the rule of its hash, but only the hash expires, and no field drains.
     const hash = hashOf(database, key);
-    return property === "window" ? undefined : longestWith({ version: 0, rules }, hash.database, hash.key, property);
+    return property === "window" || property === "rate"
+      ? undefined
+      : longestWith({ version: 0, rules }, hash.database, hash.key, property);
   }
   return rules
     .filter((rule) => rule.database === database && rule[property] !== undefined && key.startsWith(textOf(rule.prefix)))
     .toSorted((left, right) => right.prefix.length - left.prefix.length)[0];
 }
 
+export function rateOf(list: RuleList, database: number, key: string, own: KeyRule | undefined): Rate | undefined {
+  const rate = ruled(list, database, key, "rate");
+  return rate ? (own?.rate ?? rate) : undefined;
+}
+
 /** Returns the bounds in force for a key with the rule `own`. */
 export function boundsOf(list: RuleList, database: number, key: string, own: KeyRule | undefined): Bounds {
   const end = (property: "minimum" | "maximum"): bigint | undefined => {
-    const bound = own?.[property] === undefined ? (ruled(list, database, key, property) ?? null) : own[property];
+    const given = own?.[property] === undefined ? ruled(list, database, key, property) : own[property];
+    const burst = property === "maximum" ? rateOf(list, database, key, own)?.amount : undefined;
+    const bound = given === undefined ? (burst ?? null) : given;
     return bound === null ? undefined : BigInt(bound);
   };
   return { minimum: end("minimum"), maximum: end("maximum") };
@@ -55,6 +65,9 @@ export function isUsable(list: RuleList): boolean {
     const isTwice = list.rules.some(
       (other, at) => at !== index && other.database === database && textOf(other.prefix) === textOf(prefix),
     );
+    const of = <Name extends keyof RuleProperties>(name: Name) => ruled(list, database, textOf(prefix), name);
+    if (of("rate") ? of("window") || of("onlyUp") || of("keep") : of("window")?.fromFirstUse && of("onlyUp"))
+      return false;
     const retentions = [rule.retentionMs ?? 0, rule.refusalRetentionMs ?? 0];
     if (Math.max(...retentions) > 366 * 86_400_000 || (rule.keep ?? 0) > 1_000) return false;
     return database < 16 && !isTwice && !(minimum !== undefined && maximum !== undefined && minimum > maximum);

@@ -8,6 +8,7 @@ import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { lengthMsOf, replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
+import { afterWrite, drainingRate, type ModelDrain, rateFor } from "./model-rates.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import { error, type Expected, type Value } from "./replies.ts";
 import { bytesOf, hashOf, textOf } from "./text.ts";
@@ -28,6 +29,7 @@ export interface Counter {
   /** The properties of its rule that have warned, and will not do so again yet. */
   readonly warned?: readonly string[];
   readonly grants?: readonly ModelGrant[];
+  readonly drain?: ModelDrain | undefined;
 }
 
 /** A grant stays with its counter for good. Each part of its amount is counted by itself. */
@@ -265,7 +267,7 @@ export class ModelState {
   /** True if the key has windows of more than half this length, or no shorter ones than the prefix of the customer. */
   isLongEnough(database: number, key: string, customer: string, meantForMs: number = 0): boolean {
     const [own, usual] = [key, prefixOf(customer)].map((each) => ruled(this.rules, database, each, "window"));
-    if (!own) return false;
+    if (!own || own.fromFirstUse === true) return false;
     return lengthMsOf(own) > meantForMs / 2 || lengthMsOf(own) >= (usual ? lengthMsOf(usual) : Infinity);
   }
 
@@ -363,7 +365,7 @@ export class ModelState {
     const bounds = this.boundsOf(database, key);
     const { minimum, maximum } = bounds;
     const { down, up } = heldOf(this, counter ?? { database, key });
-    if (typeof next === "string" && hasGrants(counter)) return "NOT_AN_INTEGER";
+    if (typeof next === "string" && (hasGrants(counter) || rateFor(this, database, key))) return "NOT_AN_INTEGER";
     if (ruled(this.rules, database, key, "onlyUp") === true) {
       if (typeof next === "string") return "NOT_AN_INTEGER";
       if (typeof counter?.value !== "string" && next < (counter?.value ?? this.firstValue(database, key)))
@@ -421,8 +423,10 @@ export class ModelState {
     // The expiry belongs to the rule: the end of the window in which the counter was created.
     const windowEndMs = this.windowEndMs(database, key);
     const present = this.get(database, key);
+    // A change of the expiry alone passes the rest of the counter on.
+    const isWrite = !("version" in given);
     const content =
-      windowEndMs === undefined
+      windowEndMs === undefined && (present === undefined || drainingRate(this, present) === undefined)
         ? given
         : { ...given, expiresAtMs: present === undefined ? windowEndMs : present.expiresAtMs };
     this.changed.add(`${database}/${key}`);
@@ -434,18 +438,12 @@ export class ModelState {
     const amountOf = (each: Value | undefined): bigint => (typeof each === "bigint" ? each : 0n);
     if (this.keepOf(database, key) !== undefined)
       this.enter(database, key, "booked", amountOf(value) - amountOf(before));
-    this.counters.set(`${database}/${key}`, {
-      database,
-      key,
-      ...content,
-      version: this.position,
-      born,
-      warned,
-      grants,
-    });
+    const written = { database, key, ...content, version: this.position, born, warned, grants };
+    const counter = isWrite ? afterWrite(this, present, written) : written;
+    this.counters.set(`${database}/${key}`, counter);
     if (database >= 32) this.#changeHash(hashOf(database, key));
     // A counter whose expiry has passed already is removed at once.
-    if (content.expiresAtMs !== undefined && content.expiresAtMs <= this.logTimeMs) this.remove(database, key);
+    if (counter.expiresAtMs !== undefined && counter.expiresAtMs <= this.logTimeMs) this.remove(database, key);
   }
 
   /** The fields of a hash. */

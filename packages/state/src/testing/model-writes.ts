@@ -18,6 +18,7 @@ import { erase, newPeriod, renewZone, setPeriod } from "./model-customers.ts";
 import { endGrantsOf, grant, revoke } from "./model-grants.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
+import { drainingRate, keepEnd, rateFor, withNewRates } from "./model-rates.ts";
 import { answerRead } from "./model-reads.ts";
 import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
@@ -66,9 +67,16 @@ function isForbidden(state: ModelState, operation: WriteOperation): boolean {
   return keysOf(operation).some((key) => ruled(state.rules, database as number, textOf(key), "onlyUp") === true);
 }
 
+function writesFieldUnderRate(state: ModelState, operation: WriteOperation): boolean {
+  const { database, type } = operation;
+  if (database === null || database < 32 || type === "delete") return false;
+  return keysOf(operation).some((key) => rateFor(state, database - 32, hashOf(database, textOf(key)).key));
+}
+
 export function applyWrite(state: ModelState, operation: WriteOperation): Expected {
   endGrantsOf(state, operation);
   if (hasWrongType(state, operation)) return error("WRONG_TYPE");
+  if (writesFieldUnderRate(state, operation)) return error("WRONG_TYPE");
   if (isForbidden(state, operation)) return error("ONLY_UP");
   if (dropsUsage(state, operation)) return error("KEPT");
   switch (operation.type) {
@@ -201,7 +209,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
     case "adoptRules":
       if (operation.list.version <= state.rules.version) return integer(0);
       if (!isUsable(operation.list)) return error("INVALID_ARGUMENT");
-      return adoptRules(state, operation.list);
+      return withNewRates(state, () => adoptRules(state, operation.list));
     case "admit":
     case "report":
     case "takeTicket":
@@ -232,7 +240,8 @@ function expiryAfter(state: ModelState, change: ExpiryChange, old: Counter | und
 /** A time in the past deletes the counter, which is refused while it is held. */
 function refusalOfExpiry(state: ModelState, change: ExpiryChange, old: Counter | undefined): Expected | undefined {
   if (change.type === "clear" || change.type === "keep") return undefined;
-  if (old !== undefined && state.windowEndMs(old.database, old.key) !== undefined) return undefined;
+  if (old !== undefined && (state.windowEndMs(old.database, old.key) ?? drainingRate(state, old)) !== undefined)
+    return undefined;
   return (expiryAfter(state, change, old) as number) <= state.logTimeMs ? state.refusalOfRemoval(old) : undefined;
 }
 
@@ -400,6 +409,7 @@ function setKeyRule(state: ModelState, { database, key, change }: Variant<"setKe
   const all = Object.entries({ ...state.keyRule(database, name), ...Object.fromEntries(asked) });
   const own: KeyRule = Object.fromEntries(all.filter(([, each]) => (each as unknown) !== "rule"));
   const { minimum, maximum } = boundsOf(state.rules, database, name, own);
+  if (typeof change.rate === "object" && rateFor(state, database, name) === undefined) return error("INVALID_ARGUMENT");
   if (asked.length > 0) {
     if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");
     putKeyRule(state, database, name, own);
@@ -416,8 +426,9 @@ function putKeyRule(state: ModelState, database: number, key: string, own: KeyRu
     state.counters.set(name, { ...old, version: state.position, warned });
     state.changed.add(name);
   }
-  if (Object.keys(own).length === 0) state.keyRules.delete(name);
-  else state.keyRules.set(name, own);
+  withNewRates(state, () =>
+    Object.keys(own).length === 0 ? state.keyRules.delete(name) : state.keyRules.set(name, own),
+  );
 }
 
 function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): Expected {
@@ -448,6 +459,7 @@ function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<
   const held = state.refusalOfRemoval(found) ?? state.refusalOfReplacement(database, to);
   if (held !== undefined) return held;
   const { value, expiresAtMs, type, members } = found;
+  if (type !== undefined && rateFor(state, database, to) !== undefined) return error("WRONG_TYPE");
   const fields = state
     .fieldsOf(database, from)
     .map((field) => ({ ...field, key: textOf(fieldName(database, target, fieldOf(bytesOf(field.key))).key) }));
@@ -461,6 +473,7 @@ function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<
   state.replace(database, to);
   for (const field of fields) state.put(field.database, field.key, field.value, undefined);
   state.change(database, to, { value, expiresAtMs, type, members });
+  keepEnd(state, database, to, expiresAtMs);
   return ifAbsent ? integer(1) : ok;
 }
 
@@ -472,7 +485,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   if (hasGrants(state.get(database, name))) return error("WRONG_TYPE");
   if (held !== undefined) return held;
   const expiresAtMs = operation.expiresAtMs < 0 ? undefined : operation.expiresAtMs;
-  const isInWindow = state.windowEndMs(database, name) !== undefined;
+  const isInWindow = (state.windowEndMs(database, name) ?? rateFor(state, database, name)) !== undefined;
   if (expiresAtMs !== undefined && expiresAtMs <= state.logTimeMs && !isInWindow) {
     state.remove(database, name);
     return ok;
@@ -482,13 +495,14 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   if (state.get(database, name)?.type !== undefined) state.remove(database, name);
   state.replace(database, name);
   state.change(database, name, { value, expiresAtMs });
+  keepEnd(state, database, name, expiresAtMs);
   return ok;
 }
 
 /** Returns the error if a value breaks the rule of its new key. */
 function refusalOfEntry(state: ModelState, database: number, key: string, value: Value): ErrorCode | undefined {
   const bounds = state.boundsOf(database, key);
-  if (bounds.minimum === undefined && bounds.maximum === undefined) return undefined;
+  if ((bounds.minimum ?? bounds.maximum ?? rateFor(state, database, key)) === undefined) return undefined;
   if (typeof value === "string") return "NOT_AN_INTEGER";
   return isOutside(value, bounds) ? "OUT_OF_BOUNDS" : undefined;
 }

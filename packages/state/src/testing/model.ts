@@ -20,6 +20,7 @@ import { hasDoubt, isFirstExpiry, isInDoubt, isKeyInDoubt, timeInDoubt } from ".
 import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
+import { drainAll } from "./model-rates.ts";
 import { answerRead } from "./model-reads.ts";
 import { ruled } from "./model-rules.ts";
 import { callsUnknownScript } from "./model-scripts.ts";
@@ -133,6 +134,7 @@ export class Model {
     const { version } = state.rules;
     const before = new Map(state.counters);
     this.beginRecord(record);
+    for (const [name, counter] of state.counters) if (counter.drain !== undefined) before.set(name, counter);
     const replies = commands.map((command) => this.apply(command));
     this.endRecord();
     // A record that changes the rules raises no warnings; the next change of a counter raises them.
@@ -149,6 +151,7 @@ export class Model {
     const { state } = this;
     const due = (entry: { readonly expiresAtMs: number | undefined }): boolean =>
       entry.expiresAtMs !== undefined && entry.expiresAtMs <= state.logTimeMs;
+    drainAll(state);
     for (const counter of [...state.counters.values()]) if (due(counter)) endCounter(state, counter);
     checkWindows(state);
     endHolds(state);

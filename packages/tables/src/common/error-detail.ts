@@ -19,7 +19,7 @@ const customerProblems = [
 export type CustomerProblem = (typeof customerProblems)[number];
 
 /** The reasons to refuse a command on a hash, set or sorted set that have a text of their own. */
-const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename"] as const;
+const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename", "rate"] as const;
 export type CollectionProblem = (typeof collectionProblems)[number];
 
 /** The reasons to refuse a command on the plan of a customer. */
@@ -95,6 +95,10 @@ export const detailCodec = codec.union("type", {
   neverKept: [22, { prefix: copied }],
   /** A batch has used its steps, and goes on when it is repeated. */
   unfinishedBatch: [23, {}],
+  /** The amount is more than the maximum of a counter with a rate, so that it never fits. */
+  overBurst: [60, { key: copied, available: codec.int64, burst: codec.int64 }],
+  /** The rule of a key would have a rate, but its prefixes have none. */
+  noRate: [61, { key: copied }],
   /** A condition of a transaction on this key is not met. */
   condition: [30, { key: copied }],
   /** `name` is that of the customer, prefix, plan, pass, meter, attribute or counter that causes the problem. */

@@ -1,6 +1,7 @@
 /** The rule for one key, and the value in which it is stored (docs/design/state-machine.md#key-rules). */
 import { ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
 import { int64OrNull } from "../common/codec-fields.ts";
+import { type Rate, rateCodec } from "./rate.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import { type WarningLevel, warningLevelCodec } from "./warning-level.ts";
 
@@ -9,6 +10,8 @@ interface Properties {
   readonly maximum: Int64 | null;
   readonly warnBelow: WarningLevel | null;
   readonly warnAbove: WarningLevel | null;
+  /** It counts only while the prefixes of the key have a rate, so that no key rule changes when its counter ends. */
+  readonly rate: Rate;
 }
 
 /** A missing property comes from the prefixes of the key. Null switches off what they say. */
@@ -22,25 +25,32 @@ const codecs: { readonly [Name in keyof Properties]: Codec<Properties[Name]> } =
   maximum: int64OrNull,
   warnBelow: codec.nullable(warningLevelCodec),
   warnAbove: codec.nullable(warningLevelCodec),
+  rate: rateCodec,
 };
 
 const names = Object.keys(codecs) as (keyof Properties)[];
 
+/** The properties of version 1.0. The first byte has `hasRate` if a rate follows them. */
+const firstNames = names.filter((name) => name !== "rate");
+const hasRate = 4;
+
 /** For each property: 0 if it is missing, 1 for "rule", or 2 and its value. */
 export const keyRuleCodec: Codec<KeyRuleChange> = {
-  bytesMin: names.length,
+  bytesMin: firstNames.length,
   write(writer, change) {
-    for (const name of names) {
+    const flag = change.rate === undefined ? 0 : hasRate;
+    for (const name of flag === 0 ? firstNames : names) {
       const value = change[name];
       const tag = value === undefined ? 0 : value === "rule" ? 1 : 2;
-      writer.u8(tag);
+      writer.u8(name === "minimum" ? tag | flag : tag);
       if (tag === 2) (codecs[name] as Codec<unknown>).write(writer, value);
     }
   },
   read(reader) {
     const change: Record<string, unknown> = {};
-    for (const name of names) {
-      const tag = reader.u8();
+    const first = reader.u8();
+    for (const name of (first & hasRate) === 0 ? firstNames : names) {
+      const tag = name === "minimum" ? first & ~hasRate : reader.u8();
       if (tag > 2) throw new DecodeError(`tag ${tag} in the rule of a key`);
       if (tag > 0) change[name] = tag === 1 ? "rule" : codecs[name].read(reader);
     }
@@ -60,21 +70,24 @@ export function changedRule(rule: KeyRule, change: KeyRuleChange): KeyRule {
   return next;
 }
 
-export function warns({ warnBelow = null, warnAbove = null }: KeyRule): boolean {
+export function warns({ warnBelow = null, warnAbove = null }: Pick<KeyRule, "warnBelow" | "warnAbove">): boolean {
   return warnBelow !== null || warnAbove !== null;
 }
 
 /** Returns what holds for a key with the rule `own`, whose prefixes say `inherited`. */
 export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRule {
+  const rate = inherited.rate && (own.rate ?? inherited.rate);
+  const inheritedMaximum =
+    inherited.namesMaximum || rate === inherited.rate ? inherited.maximum : (rate as Rate).amount;
   return {
     minimum: own.minimum === undefined ? inherited.minimum : own.minimum,
-    maximum: own.maximum === undefined ? inherited.maximum : own.maximum,
+    maximum: own.maximum === undefined ? inheritedMaximum : own.maximum,
     onlyUp: inherited.onlyUp,
     overdraft: inherited.overdraft,
     retentionMs: inherited.retentionMs,
     refusalRetentionMs: inherited.refusalRetentionMs,
     window: inherited.window,
-    rate: inherited.rate,
+    rate,
     keep: inherited.keep,
     warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
     warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,
@@ -101,8 +114,14 @@ export function packKeyRule(rule: KeyRule): number | Uint8Array {
   return writer.copy();
 }
 
-function asNumber({ minimum, maximum, warnBelow, warnAbove }: KeyRule): number | undefined {
-  if (warnBelow !== undefined || warnAbove !== undefined || (minimum !== undefined && minimum !== 0)) return undefined;
+function asNumber({ minimum, maximum, warnBelow, warnAbove, rate }: KeyRule): number | undefined {
+  if (
+    warnBelow !== undefined ||
+    warnAbove !== undefined ||
+    rate !== undefined ||
+    (minimum !== undefined && minimum !== 0)
+  )
+    return undefined;
   if (maximum !== undefined && (typeof maximum !== "number" || maximum < 0 || maximum >= amountEnd)) return undefined;
   const packed = maximum === undefined ? 0 : maximum + 1;
   return minimum === undefined ? packed : -1 - packed;

@@ -60,6 +60,7 @@ export class RuleSet {
   readonly hasRetention: boolean;
   /** Rates count too: both let the rule decide when a counter ends. */
   readonly hasWindows: boolean;
+  readonly hasRates: boolean;
   readonly hasKeep: boolean;
   readonly hasWarnings: boolean;
   /** The entries by database, in the order of prefixes. Undefined for a database without rules. */
@@ -81,6 +82,7 @@ export class RuleSet {
     this.effective = effective;
     this.hasOnlyUp = effective.some(({ onlyUp }) => onlyUp);
     this.hasWindows = effective.some(({ window, rate }) => window !== null || rate !== null);
+    this.hasRates = effective.some(({ rate }) => rate !== null);
     this.hasKeep = effective.some(keepsWindows);
     this.hasWarnings = effective.some(({ warnBelow, warnAbove }) => warnBelow !== null || warnAbove !== null);
     this.hasRetention = effective.some(

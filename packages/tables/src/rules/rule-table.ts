@@ -132,6 +132,11 @@ export class RuleTable implements StateTable, TrackedEntries {
     return this.#set.hasWindows;
   }
 
+  /** True if some rules of prefixes have a rate. */
+  get hasRates(): boolean {
+    return this.#set.hasRates;
+  }
+
   /** True if the closed windows of some counters are kept. */
   get hasKeep(): boolean {
     return this.#set.hasKeep;

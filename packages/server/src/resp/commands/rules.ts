@@ -2,7 +2,7 @@
 import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { changeRules, presentMsOf } from "@quipu/shard";
-import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
+import { decodeRules, decodeWindow, type OutcomeValue, parseRate, rateText, type Rule } from "@quipu/state";
 import {
   type CommandArguments,
   formatBulk,
@@ -61,7 +61,8 @@ function withRule(
   const isThis = isAt(name.prefix);
   const present = rules.find(isThis);
   const zone = present?.window?.zone;
-  const keepsZone = window !== undefined && window.zone === undefined && zone !== undefined;
+  const keepsZone =
+    window !== undefined && window.zone === undefined && zone !== undefined && properties.window?.fromFirstUse !== true;
   const next = {
     ...present,
     ...name,
@@ -145,6 +146,8 @@ function valueText(keyword: string, value: OutcomeValue): string {
   }
   if (value.type !== "bytes") return "";
   const text = new TextDecoder().decode(value.value);
+  const rate = keyword === "RATE" ? parseRate(text) : text;
+  if (typeof rate !== "string") return rateText(rate);
   const window = (keyword === "EVERY" || keyword === "PERIOD") && text !== "NONE" ? decodeWindow(value.value) : null;
   return window === null ? text : windowText(window);
 }
