@@ -27,6 +27,11 @@ interface Request {
 const scope = "docs-example";
 /** Stands for the fencing token in a body. The shell has it in a variable. */
 const fence = `'"$FENCE"'`;
+/** The steps whose reply has a field that later steps need, and the shell variable that takes it. */
+const handovers: Readonly<Record<string, { readonly variable: string; readonly field: string }>> = {
+  lock: { variable: "FENCE", field: "token" },
+  admit: { variable: "PASS", field: "id" },
+};
 const streams: ReadonlySet<string> = new Set(["watchOverview", "watchCounters"]);
 
 /** Returns the request for each operation id. All requests of one example have the same `key` and `id`. */
@@ -38,7 +43,23 @@ function requestsOf(key: string, id: string): Readonly<Record<string, Request>> 
   const ofUser = { after: ["putUser"] };
   const inScope = { query: `prefix=${scope}:` };
   const taking = (delta: string): object => ({ amounts: [{ key, delta }] });
+  const ofPlans = { after: ["applyPlans"] };
+  const ofPass = { after: ["applyPlans", "admit"] };
+  const ofUsage = { after: ["applyPlans", "admit", "finishPass"] };
+  const limits = {
+    requests: { meter: "requests", rate: "600/minute" },
+    monthly: { meter: "tokens", included: 50_000_000, every: "month" },
+  };
   return {
+    applyPlans: { body: { default: "pro", plans: { pro: limits } } },
+    ...{ getPlans: ofPlans, listPlans: ofPlans, getCustomerPlan: ofPlans, listRefusals: ofPlans },
+    ...{ listPlanUsage: ofUsage, downloadPlanUsage: ofUsage, listWouldRefuse: ofPlans },
+    deletePlans: {},
+    setCustomerPlan: { ...ofPlans, body: { plan: "pro" } },
+    admit: { ...ofPlans, body: { use: { requests: 1 }, estimate: { tokens: 4_000 } } },
+    reportPass: { ...ofPass, body: { total: { tokens: 600 } } },
+    finishPass: { ...ofPass, body: { total: { tokens: 1_200 } } },
+    cancelPass: ofPass,
     setCounter: { body: { value: "100" } },
     ...{ getCounter: ofCounter, deleteCounter: ofCounter, getCounterAmounts: ofCounter },
     ...{ persistCounter: ofCounter, getCounterCurve: ofCounter },
@@ -101,28 +122,32 @@ export function exampleOf(
       routes.get(step) as ExampleRoute,
       requests[step] ?? {},
     ];
+    const isOfPlans = path.startsWith("/v1/plans");
     const names = {
       key,
-      id,
+      id: isOfPlans ? `'"$PASS"'` : id,
+      prefix: `${scope}:${step === "deletePlans" ? "former" : "plans"}:`,
       name: path.startsWith("/v1/users") ? scope : id,
-      customer: `${scope}:use:%7B${operationId}%7D`,
+      customer: isOfPlans ? operationId : `${scope}:use:%7B${operationId}%7D`,
     };
-    const url = origin + path.replace(/\{(\w+)\}/, (_, name: keyof typeof names) => names[name]);
-    // The retry of a lock that was released gets no token. So a lock that prepares is taken anew, with a new token.
-    const givesFence = step === "lock" && step !== operationId;
-    const attempt = requests[step]?.after?.includes("lock") === true ? "$FENCE" : step;
+    const url = origin + path.replace(/\{(\w+)\}/g, (_, name: keyof typeof names) => names[name]);
+    // A retry does not bring back a lock or a pass that has ended. So one that prepares is taken anew, without a key.
+    const gives = step === operationId ? undefined : handovers[step];
+    const [attempt = step] = (requests[step]?.after ?? [])
+      .flatMap((each) => handovers[each] ?? [])
+      .map(({ variable }) => `$${variable}`);
     const command = [
       `curl -sS${method === "GET" ? "" : ` -X ${method}`} '${url}${query === undefined ? "" : `?${query}`}'`,
       ...(streams.has(step) ? ["-N --max-time 2"] : []),
       ...(needsToken ? ['-H "Authorization: Bearer $QUIPU_TOKEN"'] : []),
-      ...(takesIdempotencyKey && !givesFence ? [`-H "Idempotency-Key: ${id}:${attempt}"`] : []),
+      ...(takesIdempotencyKey && gives === undefined ? [`-H "Idempotency-Key: ${id}:${attempt}"`] : []),
       ...(body === undefined
         ? []
         : [
             `-H 'Content-Type: application/json' -d '${JSON.stringify(body).replace(JSON.stringify(fence), `"${fence}"`)}'`,
           ]),
     ].join(" \\\n  ");
-    return givesFence ? `FENCE=$(${command} | sed 's/.*"token":"//; s/".*//')` : command;
+    return gives === undefined ? command : `${gives.variable}=$(${command} | sed 's/.*"${gives.field}":"//; s/".*//')`;
   };
   return [...(example.after ?? []), operationId].map(lineOf).join("\n");
 }

@@ -40,6 +40,15 @@ interface Example {
 
 const key = { path: { key: "visits/Köln" } };
 const customer = { path: { customer: "use:{acme}" } };
+const plans = { path: { prefix: "ai:" } };
+const planned = { path: { prefix: "ai:", customer: "Köln/1" } };
+const pass = (id: string) => ({ path: { ...planned.path, id } });
+const limits = {
+  requests: { meter: "requests", rate: "2/day" },
+  // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
+  monthly: { meter: "tokens", included: 100, then: "credit", every: "period" },
+  trial: { meter: "tokens", max: "1", enforce: false },
+};
 const once = { "idempotency-key": "k", "if-match": "*" };
 
 /** In the order in which they are called. The last ones of each operation are refused. */
@@ -165,6 +174,37 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { body: { rules: [{ prefix: "api:", min: "x" }] }, status: 400 },
   ],
   listRules: [{ query: { prefix: "api:" } }],
+  applyPlans: [
+    { ...plans, body: { default: "free", plans: { free: limits } } },
+    { ...plans, body: { default: "gold", plans: { free: limits } }, status: 400 },
+  ],
+  getPlans: [plans, { path: { prefix: "absent:" }, status: 404 }],
+  listPlans: [{}],
+  setCustomerPlan: [
+    { ...planned, body: { plan: "free" } },
+    { ...planned, body: { plan: "gold" }, status: 404 },
+  ],
+  admit: [
+    { ...planned, body: { id: "a", use: { requests: 1 }, estimate: { tokens: "50" }, forMs: 90_000 } },
+    { ...planned, headers: { "idempotency-key": "b" }, body: { use: { requests: 1 } } },
+    { ...planned, body: { use: { requests: 1 } }, status: 429 },
+    { ...planned, body: { use: { tokens: 101 } }, status: 402 },
+  ],
+  reportPass: [
+    { ...pass("a"), body: { total: { tokens: 10 }, estimate: { tokens: 500 } } },
+    { ...pass("absent"), body: {}, status: 404 },
+  ],
+  finishPass: [{ ...pass("a"), body: { total: { tokens: 20 } } }],
+  cancelPass: [{ ...pass("b"), body: {} }],
+  getCustomerPlan: [planned],
+  listRefusals: [planned],
+  listPlanUsage: [
+    { ...plans, query: { top: "10" } },
+    { ...plans, query: { period: "soon" }, status: 400 },
+  ],
+  downloadPlanUsage: [plans],
+  listWouldRefuse: [plans],
+  deletePlans: [{ path: { prefix: "absent:" } }, { ...plans, status: 400 }],
   setPeriod: [
     { ...customer, body: { every: "month", zone: "Europe/Berlin", from: "2027-01-17T09:30" } },
     { ...customer, body: { every: "month", zone: "Nowhere" }, status: 400 },

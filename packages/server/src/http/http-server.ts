@@ -19,6 +19,10 @@ import { holdRoutes } from "./holds.ts";
 import { lockRoutes } from "./locks.ts";
 import { curveRoute, dayRoute, registerOverview } from "./overview.ts";
 import { registerPage } from "./page.ts";
+import { passRoutes } from "./passes.ts";
+import { planCustomerRoutes } from "./plan-customers.ts";
+import { planUsageRoutes } from "./plan-usage.ts";
+import { planRoutes } from "./plans.ts";
 import { addRoutes, type RouteServices } from "./route.ts";
 import { ruleRoutes } from "./rules.ts";
 import type { Probes } from "./probes.ts";
@@ -72,6 +76,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
     options.metrics.observeRequest(request.method, route, reply.statusCode, reply.elapsedTime, codeOf(reply));
     done();
   });
+  addRoutes(application, options, "plans", [...planRoutes, ...planCustomerRoutes, ...passRoutes, ...planUsageRoutes]);
   addRoutes(application, options, "counters", [...counterRoutes, summaryRoute()]);
   addRoutes(application, options, "customers", [...customerRoutes, ...windowRoutes]);
   addRoutes(application, options, "holds", holdRoutes);

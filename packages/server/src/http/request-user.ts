@@ -24,7 +24,7 @@ export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/
 export const pagePaths: ReadonlySet<string> = new Set(["/", "/page.js", "/page.css"]);
 
 /** Matches the routes whose commands the user's request handler checks key by key. */
-const onKeys = / \/v1\/(?:counters|key-rules|customers|windows|holds|locks)\b/;
+const onKeys = / \/v1\/(?:counters|key-rules|customers|windows|holds|locks|plans\/:prefix\/customers)\b/;
 
 /**
  * The routes for Redis commands written as a path, such as `/incr/visits`. No command has a digit in its name, so `/v1`
@@ -39,6 +39,9 @@ export const commandPath: readonly string[] = ["/:command(^[A-Za-z._]+$)", "/:co
 const routesOfAllUsers: ReadonlySet<string> = new Set([
   "POST /v1/transactions",
   "GET /v1/rules",
+  ...["", "/:prefix", "/:prefix/usage", "/:prefix/usage.csv", "/:prefix/would-refuse"].map(
+    (url) => `GET /v1/plans${url}`,
+  ),
   "GET /v1/summary",
   "GET /v1/cluster",
   "GET /v1/events",

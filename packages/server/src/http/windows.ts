@@ -146,11 +146,26 @@ const chunkLength = 64 * 1024;
 /** About the memory of a window in an outcome. */
 const windowBytes = 400;
 
+/** A turn is charged only for microtasks, and a stream resumes its generator later. So this lets the other sockets go first. */
+export function nextChunkTurn({ clock, nextTurn }: Call): Promise<void> {
+  return new Promise<void>((resolve) => clock.endOfTurn(resolve)).then(nextTurn);
+}
+
+/** Sets the headers of a download, and returns its body. */
+export function sendCsv({ reply }: Call, name: string, chunks: AsyncIterable<string>): Readable {
+  const body = Readable.from(chunks, { highWaterMark: 1 });
+  // Otherwise a HEAD request would read all pages.
+  reply.raw.once("close", () => body.destroy());
+  void reply.type("text/csv; charset=utf-8").headers({
+    "content-disposition": `attachment; filename="${name}"`,
+    "cache-control": "no-store",
+  });
+  return body;
+}
+
 /** Yields the file. It reads the next page only when the client has taken the last one. */
 async function* csvChunks(call: Call<unknown, z.infer<typeof csvQuery>>, first: Page): AsyncGenerator<string, void> {
-  const { handler, query, request, node, clock } = call;
-  // A turn is charged only for microtasks, and the stream resumes this later. So it always lets the other sockets go first.
-  const nextTurn = (): Promise<void> => new Promise<void>((resolve) => clock.endOfTurn(resolve)).then(call.nextTurn);
+  const { handler, query, request, node } = call;
   let text = csvHeader;
   for (let page = first; ;) {
     const counts = page.items.map((item) => itemsOf(fieldsOf("keyWindows", item).windows ?? item).length);
@@ -160,13 +175,13 @@ async function* csvChunks(call: Call<unknown, z.infer<typeof csvQuery>>, first: 
       if (text.length < chunkLength) continue;
       yield text;
       text = "";
-      await nextTurn();
+      await nextChunkTurn(call);
     }
     if (page.cursor === null) return yield text + csvEnd;
     // Even an empty text ends the generator if the client has left.
     yield text;
     text = "";
-    await nextTurn();
+    await nextChunkTurn(call);
     // A download may take long, and rights can change.
     requireReading(request, node.users, encodeText(query.prefix ?? ""));
     page = await readPage(handler, { ...query, cursor: page.cursor });
@@ -200,14 +215,7 @@ export const windowRoutes: readonly Route[] = [
       // Read the first page before replying, so that an error can still set the status. A later one aborts the connection.
       const first = await readPage(call.handler, call.query);
       if (call.query.key !== undefined) requireKept(first);
-      const body = Readable.from(csvChunks(call, first), { highWaterMark: 1 });
-      // Otherwise a HEAD request would read all pages.
-      call.reply.raw.once("close", () => body.destroy());
-      void call.reply.type("text/csv; charset=utf-8").headers({
-        "content-disposition": 'attachment; filename="windows.csv"',
-        "cache-control": "no-store",
-      });
-      return body;
+      return sendCsv(call, "windows.csv", csvChunks(call, first));
     },
   }),
 ];

@@ -12,6 +12,7 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { healthOf } from "../admin/node-health.ts";
 import type { ServerStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
+import type { DecisionCounts } from "./decision-counts.ts";
 import { families, type Family, type MetricDescription, type Rows } from "./families.ts";
 
 /** The totals that CONFIG RESETSTAT sets back to 0. Prometheus treats that like a restart. */
@@ -41,6 +42,7 @@ export interface Figures {
   webhook?: Readonly<Record<"waiting" | "delivered" | "failed" | "givenUp", number>> | undefined;
   /** The number of HTTP errors, by error code. */
   readonly httpErrors: Map<string, number>;
+  readonly decisions: DecisionCounts;
 }
 
 type Families = readonly Family<Figures>[];
@@ -237,6 +239,35 @@ const counters: Families = ofShards({
   quipu_locks: ["Locks held or awaited.", (s) => s.locks],
 });
 
+const plans: Families = [
+  ...each(
+    (f) => f.decisions.byPlan(),
+    { prefix: (d) => d.prefix, plan: (d) => d.plan, command: (d) => d.command, verdict: (d) => d.verdict },
+    {
+      quipu_decisions_total: [
+        "Admissions and reports that this node answered, by verdict: ALLOWED, WAIT, PAY or NEVER.",
+        (d) => d.count,
+      ],
+    },
+  ),
+  ...each(
+    (f) => f.decisions.byLimit(),
+    {
+      prefix: (d) => d.prefix,
+      plan: (d) => d.plan,
+      limit: (d) => d.limit,
+      verdict: (d) => d.verdict,
+      enforced: (d) => String(d.isEnforced),
+    },
+    {
+      quipu_limit_refusals_total: [
+        "Decisions that a limit refused or, if it is not enforced, admissions that it would have refused.",
+        (d) => d.count,
+      ],
+    },
+  ),
+];
+
 const log: Families = [
   ...ofShards({
     quipu_queued_commands: ["Commands queued for the log.", (s) => s.queuedCommands],
@@ -396,6 +427,7 @@ export const metricTable: Readonly<Record<string, Families>> = {
   node,
   cluster,
   counters,
+  plans,
   log,
   disk,
   archive,

@@ -4,6 +4,7 @@ import { DurationHistogram, type ErrorCode } from "@quipu/core";
 import type { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { WriteTimes } from "@quipu/shard";
 import { collectDefaultMetrics, Counter, Histogram, Registry } from "prom-client";
+import { DecisionCounts } from "./decision-counts.ts";
 import { registerFamily, registerHistograms } from "./families.ts";
 import { type ClientFigures, errorsOf, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
 
@@ -38,8 +39,10 @@ function collectProcessMetrics(): Registry {
 export class Metrics {
   /** The histograms in which the node records the durations of writes. */
   readonly writeTimes: WriteTimes = new WriteTimes();
+  /** The node tells it each decision that it answers. */
+  readonly decisions: DecisionCounts = new DecisionCounts();
   /** The sources of the metrics. The node sets `archive` and `webhook` while it runs them. */
-  readonly figures: Figures = { httpErrors: new Map() };
+  readonly figures: Figures = { httpErrors: new Map(), decisions: this.decisions };
   readonly #registry = Registry.merge([(processRegistry ??= collectProcessMetrics())]);
   readonly #syncs = new DurationHistogram(syncMsBuckets);
   readonly #requests: Counter;

@@ -117,8 +117,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
 
   // The runtime, which goes on loading its state in the background, and the parts that work on it.
   const watch = new DirectoryWatch(clock, log, monitor);
-  const { writeTimes } = metrics;
-  const runtime = await openRuntime({ ...common, ports, onFatal, closers, watch, wasEvicted, writeTimes });
+  const { writeTimes, decisions } = metrics;
+  const observers = { writeTimes, onDecision: decisions.observe.bind(decisions) };
+  const runtime = await openRuntime({ ...common, ports, onFatal, closers, watch, wasEvicted, ...observers });
   const promotion = new PromotionWatch({ node: runtime, gate, clock, monitor });
   const held = await HeldPort.open(bind, configuration.httpPort);
   closers.add("the HTTP port", () => held.close());
