@@ -17,6 +17,7 @@ import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
 import { benchmarkPaxos, benchmarkServices } from "./bench/groups/engines.ts";
 import { benchmarkDatastore, benchmarkDatastoreNodes, benchmarkDatastoreStart } from "./bench/groups/datastore.ts";
+import { benchmarkLargePlans, benchmarkPlans, benchmarkSharedLimit } from "./bench/groups/plans.ts";
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
 import { benchmarkFullCluster, benchmarkFullDatastore } from "./bench/groups/full-cluster.ts";
 import { benchmarkDatastoreGrowth, benchmarkGrowth } from "./bench/groups/growth.ts";
@@ -103,6 +104,9 @@ const groups = {
     "logs in etcd and ZooKeeper vs. a lock per key there (a target was missed when last measured)",
   ],
   "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
+  plans: [benchmarkPlans, "decisions under five limits vs. Lua in Redis and a function in PostgreSQL"],
+  "plans-shared": [benchmarkSharedLimit, "decisions with a limit that all customers share vs. without"],
+  "plans-large": [benchmarkLargePlans, "changing a plan of a million customers, and the memory of each"],
   budgets: [benchmarkBudgets, "jobs against credit and three limits vs. Lua in Redis"],
   "budgets-spread": [benchmarkSpreadHolds, "jobs over shards and with a shared limit vs. jobs on one hash tag"],
   "budgets-ends": [benchmarkBudgetEnds, "the wait while a million windows or grants end"],
