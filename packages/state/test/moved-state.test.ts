@@ -1,8 +1,5 @@
 /** Each kind of entry goes with its slot, in a split and in a merge: the slot's new shard replies as its old one would. */
-import { lsn } from "@quipu/core";
-import { SlotSet, slotCount } from "@quipu/routing";
 import { replyText } from "@quipu/state/testing";
-import type { MergeStep } from "@quipu/tables/common/merge-command";
 import { describe, expect, test } from "vitest";
 import type { Command } from "../src/record/command.ts";
 import { recoveryWriter } from "../src/restore/lost-changes.ts";
@@ -10,43 +7,9 @@ import { skipAhead } from "../src/restore/only-up.ts";
 import { bytesOf, epochMs } from "./support/arbitraries.ts";
 import { Feed } from "./support/harness.ts";
 import { lock, unlock } from "./support/lock-commands.ts";
+import { merge, moving, split } from "./support/moves.ts";
+import { admit, adoptPlans, report, setPlan } from "./support/plan-commands.ts";
 import { withoutPositions } from "./support/views.ts";
-
-const [moving, others] = [SlotSet.of([[1, slotCount - 1]]), SlotSet.of([[0, 0]])];
-const base = 2 ** 36;
-
-/** Each applies `meanwhile` after the early copy, and returns the shard that has the slots afterwards. */
-type Move = (from: Feed, meanwhile: readonly Command[]) => Feed;
-
-const split: Move = (parent, meanwhile) => {
-  while (parent.machine.prepareSplit(moving, 100));
-  parent.apply(meanwhile, epochMs);
-  parent.apply([{ type: "split", child: 1, epoch: 2, base, leaving: moving, staying: others }], epochMs);
-  const { stateSplit } = parent.machine;
-  if (stateSplit === undefined) throw new Error("the split was refused");
-  while (stateSplit.next(100));
-  return Object.assign(new Feed(stateSplit.child), { position: lsn(base) });
-};
-
-const merge: Move = (source, meanwhile) => {
-  const target = Object.assign(new Feed(), { position: lsn(base) });
-  const shards = { source: 1, sourceEpoch: 2, sourceSlots: moving, target: 0, targetEpoch: 2, targetSlots: others };
-  // The clock of the target is behind.
-  const send = (to: Feed, step: MergeStep): void =>
-    expect(to.apply([{ type: "merge", merge: { id: 1, base, ...shards }, step }], 1)).toEqual([{ type: "ok" }]);
-  const entries = source.machine.beginExport(moving);
-  const copy = (number: number, isLast: boolean): void => {
-    while (!entries.fill(1_000));
-    const index = { attempt: 1, number, isLast, timeMs: source.machine.logTimeMs, mayRefuse: false };
-    send(target, { type: "import", ...index, ...entries.origin, entries: entries.take(Infinity) });
-  };
-  send(target, { type: "begin", attempt: 1 });
-  copy(1, false);
-  source.apply(meanwhile, epochMs);
-  send(source, { type: "freeze", flushes: 0, rulesVersion: source.machine.rules.list.version });
-  copy(2, true);
-  return target;
-};
 
 const [key, id] = [bytesOf("a"), bytesOf("id")];
 const add = { type: "add", database: 0, key, delta: -1 } as const;
@@ -56,6 +19,14 @@ const batch: Command = { ...session, operations: [add] };
 const held = { lifetimeMs: 9_000, owner: null, upTo: false, amounts: [{ key, delta: -1 }], spread: null };
 const hold: Command = { type: "hold", database: 0, key: id, ...held };
 const rules = [{ database: 0, prefix: key, minimum: 0 }];
+const monthly = { meter: "tokens", included: 10, then: "credit", every: "period" };
+const plans: readonly Command[] = [
+  adoptPlans([], 1, { default: "free", plans: { free: { monthly }, pro: { running: { concurrent: 1 } } } }),
+  { type: "settleWindows", database: null, version: 1 },
+];
+const credit = { ...add, key: bytesOf("api:credit:{a}"), delta: 5 };
+const job = admit("a", { id: "job", estimate: { tokens: 14 } });
+const finish = report("a", "job", { step: "finish", total: { tokens: 12 } });
 
 const kinds: readonly [name: string, before: readonly Command[], meanwhile: readonly Command[], probe: Command][] = [
   ["a counter", [add], [], add],
@@ -66,6 +37,10 @@ const kinds: readonly [name: string, before: readonly Command[], meanwhile: read
   ["a lock", [lock("l")], [], lock("l")],
   ["a fencing token", [lock("l")], [unlock("l", 1)], lock("l")],
   ["the rules", [{ type: "adoptRules", database: null, list: { version: 1, rules } }], [], add],
+  ["a customer's plan", plans, [setPlan("a", "pro")], admit("a")],
+  ["a pass", [...plans, credit, job], [], finish],
+  ["a pass that finishes after its copy", [...plans, credit, job], [finish], job],
+  ["the reserve of a period", [...plans, credit], [job], { type: "available", database: 0, keys: [credit.key] }],
 ];
 
 describe.each([

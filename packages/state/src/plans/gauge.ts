@@ -105,7 +105,9 @@ function readGauge(
   const counter = closed ?? live;
   if (own !== undefined && (!isGone || closed !== undefined)) counter.held -= Number(own.delta);
   const planned = present && sizeOf(live.rule.planned === null ? present.size : live.rule.maximum);
-  const size = closed?.period === undefined ? planned : (sizeOf(closed.period.limit) ?? undefined);
+  // A window without a limit may also be of a time at which the customer's plan lacked the allowance.
+  const withoutLimit = planned === null ? null : undefined;
+  const size = closed?.period === undefined ? planned : (sizeOf(closed.period.limit) ?? withoutLimit);
   const { isEnforced, usesCredit } = (admitted ?? present) as Terms;
   const gauge = new Gauge(limit, counter, {
     limit: number,

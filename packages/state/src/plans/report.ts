@@ -32,6 +32,8 @@ export function report(account: Account, operation: Report): OutcomeValue {
     return isMore ? endedPass(name, stored) : withHead(decisionOf(account, [], false), pass, endMs);
   }
   if (pass.meters.length + operation.meters.length > planLimits.limitsMax) return failure("INVALID_ARGUMENT");
+  const opens = pass.state === "admitted" && operation.step === "renew";
+  if (opens && !hasRoomFor(account, [], false, true)) return failure("OVERLOADED");
   const asked = pass.hasShared ? refusalOfShared(account, operation, pass) : undefined;
   if (asked !== undefined) return asked;
   const gauges = gaugesOfPass(account, pass, amounts);
@@ -48,7 +50,7 @@ function reportUnknown(account: Account, operation: Report, name: Uint8Array): O
   if (refusal !== undefined) return refusal;
   const hasShared = !isCanceled && account.book.shared.terms.length > 0;
   const { shared } = operation;
-  if (hasShared && shared?.revision !== 0) return askShared(growthOf([], operation), attributes, 0);
+  if (hasShared && shared?.revision !== 0) return askShared(growthOf(undefined, operation), attributes, 0);
   const gauges = isCanceled ? [] : gaugesOfPlan(account, attributes);
   if (account.problem !== undefined) return account.problem;
   if (!hasRoomFor(account, gauges, true, step === "renew")) return failure("OVERLOADED");
@@ -81,13 +83,22 @@ function refusalOfShared({ state, book }: Account, operation: Report, pass: Pass
     : askShared(growth, pass.attributes, pass.revision);
 }
 
-/** Returns what a report wants to hold of each meter, beyond what its pass still does. */
-function growthOf(meters: readonly PassMeter[], { step, meters: wanted }: Report): readonly Demand[] {
+/**
+ * Returns a demand for each meter whose estimate a report wants to raise: what it adds to all that the pass has used and
+ * held, and how much more it has used. `meters` is undefined for late usage, whose known amounts aren't booked yet.
+ */
+function growthOf(meters: readonly PassMeter[] | undefined, { step, meters: wanted }: Report): readonly Demand[] {
   if (step !== "renew") return [];
-  return wanted.flatMap(({ name, estimate, used }) => {
-    const own = named(meters, name) ?? noMeter;
-    const growth = (estimate ?? 0) - Math.max(own.estimate, own.used, used ?? 0);
-    return growth > 0 ? { name, known: null, estimate: growth, used: null } : [];
+  return wanted.flatMap(({ name, known, estimate, used }) => {
+    const own = named(meters ?? [], name) ?? noMeter;
+    const growth = (estimate ?? 0) - Math.max(own.estimate, own.used);
+    if (growth <= 0 || (estimate ?? 0) <= (used ?? 0)) return [];
+    return {
+      name,
+      known: meters === undefined ? known : null,
+      estimate: growth,
+      used: Math.max(0, (used ?? 0) - own.used),
+    };
   });
 }
 

@@ -17,9 +17,9 @@ import { Account } from "./account.ts";
 import { startPass } from "./admit.ts";
 import { type Gauge, gaugesOfPass, gaugesOfPlan } from "./gauge.ts";
 import { bookChange, closeUnusedWindows } from "./report.ts";
-import { demandsCodec, named, refusalOfAttributes, refusalOfMissing } from "./request.ts";
+import { demandsCodec, isSame, named, refusalOfAttributes, refusalOfMissing } from "./request.ts";
 import { findPass, storePass } from "./stored-pass.ts";
-import { decisionOf, judge, judgeAdmission, lets, neededOf } from "./verdict.ts";
+import { decisionOf, judge, lets, neededOf } from "./verdict.ts";
 
 /** `key` is the name of the shared limits, and `pass` that of the customer's pass. */
 const sharedFields = { ...keyFields, pass: codec.bytes };
@@ -52,7 +52,8 @@ export type FollowPass = { readonly type: "followPass" } & codec.ValueOf<typeof 
 /** An open part asks at least this often, so that it learns the last totals while the customer's shard remembers them. */
 const askAfterMsMax = 10 * 60_000;
 
-export const partNameOf = ({ key, pass }: FollowPass): Uint8Array => planHoldName("part", key, idOfPart(pass) ?? pass);
+export const partNameOf = ({ key, pass }: FollowPass | TakeTicket): Uint8Array =>
+  planHoldName("part", key, idOfPart(pass) ?? pass);
 
 /** Returns [decision, the numbers of unenforced limits that would refuse, 1 if only tickets may be in the way]. */
 export function takeTicket(account: Account, operation: TakeTicket): OutcomeValue {
@@ -64,7 +65,8 @@ export function takeTicket(account: Account, operation: TakeTicket): OutcomeValu
   if (invalid !== undefined) return invalid;
   const gauges = gaugesOfPlan(account, attributes);
   const judged = gauges.filter(({ limit }) => !isReport || (limit.kind === "quota" && named(meters, limit.meterBytes)));
-  const isAllowed = judgeAdmission(account, judged, meters);
+  const needs = new Map(judged.map((gauge) => [gauge, judgeTicket(account, gauge, operation)]));
+  const isAllowed = judged.every(lets);
   if (account.problem !== undefined) return account.problem;
   const isTight = !isAllowed && judged.every((gauge) => lets(gauge) || fitsWithoutTickets(account, gauge, operation));
   const wouldRefuse = judged.filter((gauge) => lets(gauge) && gauge.verdict !== "ALLOWED");
@@ -76,7 +78,7 @@ export function takeTicket(account: Account, operation: TakeTicket): OutcomeValu
   // A report goes on without its growth, and needs the ticket in case its node dies.
   if (!isAllowed && !isReport) return outcome;
   const amounts = (isAllowed ? judged : []).flatMap((gauge): HeldAmount[] => {
-    const delta = neededOf(gauge, meters) ?? 0;
+    const delta = needs.get(gauge) ?? 0;
     return delta === 0
       ? []
       : [{ key: gauge.counter.key, delta, mark: null, windowEndMs: 0, afterGrant: 0, stream: null }];
@@ -91,6 +93,29 @@ export function takeTicket(account: Account, operation: TakeTicket): OutcomeValu
     fingerprint: noFingerprint,
   });
   return outcome;
+}
+
+/**
+ * Judges a limit, and returns what the ticket has to hold of it. A pass that grows is not in its own way, and takes along
+ * what it still holds in a window that has ended.
+ */
+function judgeTicket(account: Account, gauge: Gauge, operation: TakeTicket): number {
+  const {
+    state: { holds },
+    database,
+  } = account;
+  const { counter, limit } = gauge;
+  const needed = neededOf(gauge, operation.meters);
+  const part = operation.isReport ? holds.find(database, partNameOf(operation)) : -1;
+  const amounts = part >= 0 && holds.isOpen(part) ? holds.content(part).amounts : [];
+  const own = amounts.find(({ key }) => isSame(key, counter.key));
+  const isGone = own !== undefined && holds.isGone(database, own.key, own);
+  const moved = isGone ? Math.max(0, Number(own.delta) - (named(operation.meters, limit.meterBytes)?.used ?? 0)) : 0;
+  const staying = isGone ? 0 : Number(own?.delta ?? 0);
+  counter.held -= staying;
+  judge(account, gauge, needed && needed + moved + staying);
+  counter.held += staying;
+  return (needed ?? 0) + moved;
 }
 
 /** Tickets hold under the name of a counter, so that they start no window. */
