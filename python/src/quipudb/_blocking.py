@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 from ._client import AsyncQuipu
 from ._hold import AsyncHold
 from ._io import Io, finish
+from ._pass import AsyncPass, BasePass
+from ._plans import AsyncPlanCustomer, AsyncPlans
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -43,6 +45,13 @@ def iterating(method: Callable[Concatenate[Any, P], AsyncIterator[T]]) -> Callab
 def opening(method: Callable[Concatenate[Any, P], Awaitable[AsyncHold]]) -> Callable[Concatenate[Any, P], "Hold"]:
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Hold:
         return Hold(finish(method(self._inner, *args, **kwargs)))
+
+    return described(call, method)
+
+
+def admitting(method: Callable[Concatenate[Any, P], Awaitable[AsyncPass]]) -> Callable[Concatenate[Any, P], "Pass"]:
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Pass:
+        return Pass(finish(method(self._inner, *args, **kwargs)))
 
     return described(call, method)
 
@@ -84,6 +93,58 @@ class Hold:
     extend = blocking(AsyncHold.extend)
 
 
+class Pass(BasePass):
+    """The answer to `admit`. If it is `allowed`, it renews itself until you `finish` it, as its `with` block does."""
+
+    def __init__(self, inner: AsyncPass) -> None:
+        super().__init__(inner._client, inner._state, inner.decision, inner.outage)
+        self._inner = inner
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        finish(self._inner.__aexit__(kind))
+
+    detach = blocking(AsyncPass.detach)
+    finish = blocking(AsyncPass.finish)
+
+
+class PlanCustomer:
+    """One customer of a set of plans."""
+
+    def __init__(self, inner: AsyncPlanCustomer) -> None:
+        self._inner = inner
+        self.name = inner.name
+
+    set = blocking(AsyncPlanCustomer.set)
+    grant = blocking(AsyncPlanCustomer.grant)
+    revoke = blocking(AsyncPlanCustomer.revoke)
+    new_period = blocking(AsyncPlanCustomer.new_period)
+    limits = blocking(AsyncPlanCustomer.limits)
+
+
+class Plans:
+    """The plans under one prefix, with their customers and usage."""
+
+    def __init__(self, inner: AsyncPlans) -> None:
+        self._inner = inner
+        self.prefix = inner.prefix
+
+    def customer(self, name: str) -> PlanCustomer:
+        return PlanCustomer(self._inner.customer(name))
+
+    apply = blocking(AsyncPlans.apply)
+    get = blocking(AsyncPlans.get)
+    admit = admitting(AsyncPlans.admit)
+    finish = blocking(AsyncPlans.finish)
+    resend = blocking(AsyncPlans.resend)
+    usage = blocking(AsyncPlans.usage)
+    usage_csv = blocking(AsyncPlans.usage_csv)
+    usage_rows = iterating(AsyncPlans.usage_rows)
+    would_have_refused = blocking(AsyncPlans.would_have_refused)
+
+
 class Unsuspended(AsyncQuipu):
     _io_type = Io
 
@@ -119,6 +180,10 @@ class Quipu:
     def hold_by_id(self, id: str) -> Hold:
         """Returns a handle for a hold opened by another call or process. The handle does not know its `amounts`."""
         return Hold(self._inner.hold_by_id(id))
+
+    def plans(self, prefix: str = "api:") -> Plans:
+        """Returns the plans under a prefix, with their customers and usage."""
+        return Plans(self._inner.plans(prefix))
 
     close = blocking(AsyncQuipu.close)
     run = blocking(AsyncQuipu.run)

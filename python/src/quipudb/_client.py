@@ -3,20 +3,22 @@
 import math
 import os
 import re
+import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 from zoneinfo import ZoneInfo
 
 from ._cluster import Call, Cluster, checked_seconds
-from ._errors import OutcomeUnknown
+from ._errors import OutcomeUnknown, UnbookedError
 from ._hold import AsyncHold, additions, new_hold_id
 from ._io import AsyncIo, Io
-from ._request import Once, Request, Word
+from ._keeper import Keeper
+from ._plans import AsyncPlans
+from ._request import Once, Request, Word, times
 from ._results import (
-    EPOCH,
     CounterInfo,
     Customer,
     Granted,
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 T = TypeVar("T")
+
+SCAN_SECONDS = 600.0
 
 # They would change a connection that later calls share.
 STATEFUL = re.compile(r"MULTI|WATCH|SELECT|AUTH|HELLO|RESET|QUIT|CLIENT|[PS]?(UN)?SUBSCRIBE|Q\.READMODE", re.IGNORECASE)
@@ -67,6 +71,7 @@ class AsyncQuipu:
         self._io = self._io_type()
         self._timeout = checked_seconds(timeout)
         self._unfinished_by_pid: dict[int, Unfinished] = {}
+        self._keepers_by_pid: dict[int, Keeper] = {}
 
     @property
     def _unfinished(self) -> Unfinished:
@@ -75,25 +80,40 @@ class AsyncQuipu:
         return known.get(os.getpid()) or known.setdefault(os.getpid(), Unfinished(self._cluster))
 
     @property
+    def _keeper(self) -> Keeper:
+        """A forked child leaves the earlier passes to its parent."""
+        known = self._keepers_by_pid
+        return known.get(os.getpid()) or known.setdefault(os.getpid(), Keeper(self._cluster))
+
+    @property
     def node(self) -> str:
         """The node that receives the next call, as written in the address."""
         return self._cluster.node
 
     async def close(self, *, timeout: float = CLOSE_SECONDS) -> None:
-        """Waits for settlements and releases in progress, and closes the connections.
+        """Finishes all passes, waits for them and for settlements and releases in progress, and closes the connections.
 
-        Raises `UnbookedError` if settlements remain unconfirmed after `timeout`. Let all other calls return first.
+        Raises `UnbookedError` if usage remains unconfirmed after `timeout`. Let all other calls return first.
         """
+        deadline = time.monotonic() + checked_seconds(timeout)
         try:
-            await self._unfinished.close(self._io, checked_seconds(timeout))
+            self._keeper.finish_all()
+            settlements = await self._unfinished.close(self._io, deadline)
+            passes = await self._keeper.close(self._io, deadline)
         finally:
             await self._io.close()
+        if settlements or passes:
+            raise UnbookedError(settlements, passes)
 
     async def __aenter__(self) -> "Self":
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    def plans(self, prefix: str = "api:") -> AsyncPlans:
+        """Returns the plans under a prefix, with their customers and usage."""
+        return AsyncPlans(self, prefix)
 
     async def run(self, *words: Word, idempotency_key: str | None = None, timeout: float | None = None) -> Any:
         """Runs any command on keys exactly once, and returns its reply: an int, a str, None or a list."""
@@ -110,6 +130,17 @@ class AsyncQuipu:
 
     async def _read(self, *words: Word, timeout: float | None) -> Any:
         return await self._send(Request(*words, is_read=True), timeout)
+
+    async def _scan(self, request: Request, timeout: float | None) -> Any:
+        """For a request that may read every key before it answers. Its connection waits out any silence."""
+        call = Call(self._cluster, self._io, SCAN_SECONDS if timeout is None else timeout)
+        # This moves on from a node that is really silent.
+        await Call(self._cluster, self._io, min(call.seconds, self._timeout)).send(Request("PING", is_read=True))
+        call.cluster, call.io = self._cluster.without_attempt_timeout(call.seconds), self._io_type()
+        try:
+            return await call.send(request)
+        finally:
+            await call.io.close()
 
     async def add(
         self, key: str, amount: int = 1, *, idempotency_key: str | None = None, timeout: float | None = None
@@ -343,16 +374,4 @@ def properties(**given: Word | None | EllipsisType) -> list[Word]:
     for name, value in given.items():
         if not isinstance(value, EllipsisType):
             words += [name, "NONE" if value is None else value]
-    return words
-
-
-def times(**given: datetime | None) -> list[Word]:
-    words: list[Word] = []
-    for name, time in given.items():
-        if time is not None:
-            if not isinstance(time, datetime):
-                raise TypeError(f"`{name.lower()}` must be a datetime with a time zone, not {time!r}")
-            if time.utcoffset() is None:
-                raise ValueError(f"`{name.lower()}` needs a time zone, such as tzinfo=timezone.utc")
-            words += [name, max(0, (time - EPOCH) // timedelta(milliseconds=1))]
     return words

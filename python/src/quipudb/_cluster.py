@@ -1,9 +1,11 @@
 """Sends a command to the nodes of one cluster until it has an answer, or the time is over."""
 
+import copy
 import itertools
 import math
 import random
 import re
+import threading
 import time
 from collections.abc import Callable
 from typing import Any
@@ -162,6 +164,12 @@ class Cluster:
         self._trusts_date = True
         """False once a new idempotency key was refused because of this machine's date."""
 
+    def without_attempt_timeout(self, seconds: float) -> "Cluster":
+        """Returns a copy whose connections wait for a reply as long as a call of `seconds` does."""
+        patient = copy.copy(self)
+        patient._options = self._options | {"socket_timeout": min(seconds, threading.TIMEOUT_MAX)}
+        return patient
+
     def leave(self, node: str) -> None:
         """Moves on to the next node, unless another call has done so."""
         if self.node == node:
@@ -184,7 +192,7 @@ class Cluster:
                 has_old_time = False
             words = request.next_attempt(*(self._key_times_ms(request, *clock) if request.needs_time else (0, 0)))
             request.is_in_doubt, is_sent = not request.is_read, True
-            reply = await io.ask(connection, *words, deadline=deadline)
+            reply = await request.ask(io, connection, words, deadline)
         except ErrorReply as refusal:
             idle.append(connection)
             error = error_of(str(refusal))

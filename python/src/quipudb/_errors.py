@@ -1,8 +1,9 @@
 """The exceptions, and how an error reply becomes one."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Literal
 from urllib.parse import parse_qsl
 
 from ._results import optional_time
@@ -94,20 +95,44 @@ class Unbooked:
         return f"{'a part of ' if self.is_part else ''}{self.hold_id} with {self.totals or 'all it holds'}"
 
 
-# The most settlements that a message names.
+@dataclass(frozen=True)
+class UnbookedPass:
+    """Usage that may not be booked, or an admission that may not be undone. Give it to `plans(prefix).resend`."""
+
+    prefix: str
+    customer: str
+    id: str
+    action: Literal["finish", "cancel"]
+    """`cancel` for a request that was refused, but whose admission may have been booked."""
+    admitted: datetime
+    use: dict[str, int]
+    per: dict[str, str] = field(repr=False)
+    """Messages leave it out, because it may have an API key."""
+    totals: dict[str, int]
+    """What the pass has used besides `use`."""
+    reason: str
+
+    def __str__(self) -> str:
+        name = f"pass {self.id!r} of {self.prefix + '{' + self.customer + '}'!r}"
+        return f"the cancellation of {name}" if self.action == "cancel" else f"{name} with {self.use} and {self.totals}"
+
+
+# The most settlements and passes that a message names.
 NAMED_MAX = 20
 
 
 class UnbookedError(OutcomeUnknown):
-    """Raised by `close` if settlements were not confirmed. The connections are closed all the same."""
+    """Raised by `close` if settlements or passes were not confirmed. The connections are closed all the same."""
 
-    def __init__(self, unbooked: list[Unbooked]) -> None:
-        rest = [f"and {len(unbooked) - NAMED_MAX} more"] if len(unbooked) > NAMED_MAX else []
-        names = "; ".join([*map(str, unbooked[:NAMED_MAX]), *rest])
-        super().__init__("INDOUBT", f"these settlements may be unbooked, so repeat them: {names}")
+    def __init__(self, unbooked: list[Unbooked], passes: list[UnbookedPass] | None = None) -> None:
+        both = [*unbooked, *(passes or [])]
+        rest = [f"and {len(both) - NAMED_MAX} more"] if len(both) > NAMED_MAX else []
+        names = "; ".join([*map(str, both[:NAMED_MAX]), *rest])
+        super().__init__("INDOUBT", f"these may be unbooked, so repeat them: {names}")
         # For pickle, which passes them to this constructor.
-        self.args = (unbooked,)
+        self.args = (unbooked, passes)
         self.unbooked = unbooked
+        self.passes = passes or []
 
 
 def error_of(reply: str) -> QuipuError:

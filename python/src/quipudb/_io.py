@@ -15,8 +15,10 @@ from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
     Awaitable,
+    Callable,
     Coroutine,
     Iterator,
+    Sequence,
 )
 from concurrent import futures
 from contextlib import asynccontextmanager, suppress
@@ -130,6 +132,23 @@ class Io:
         except BaseException as error:
             if not isinstance(error, ErrorReply):
                 await self.disconnect(connection)
+            raise
+
+    async def ask_each(
+        self, connection: Any, commands: Sequence[Sequence[bytes]], note: Callable[[int, Any], None], deadline: float
+    ) -> None:
+        """Sends all commands at once, and notes each reply or `ErrorReply` as it arrives. Only for blocking code."""
+        try:
+            connection._sock.deadline = deadline
+            connection.send_packed_command(connection.pack_commands(commands))
+            for index in range(len(commands)):
+                try:
+                    reply = connection.read_response()
+                except ErrorReply as refusal:
+                    reply = refusal
+                note(index, reply)
+        except BaseException:
+            await self.disconnect(connection)
             raise
 
     async def disconnect(self, connection: Any) -> None:

@@ -3,10 +3,13 @@
 import re
 import secrets
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import datetime, timedelta
 from typing import Any
 
 from ._errors import OutcomeUnknown
+from ._io import Io
+from ._results import EPOCH
 
 Word = str | bytes | int | float
 
@@ -34,6 +37,9 @@ class Request:
 
     def next_attempt(self, key_ms: int, cluster_ms: int) -> Sequence[bytes]:
         return self.words
+
+    def ask(self, io: Io, connection: Any, words: Sequence[bytes], deadline: float) -> Awaitable[Any]:
+        return io.ask(connection, *words, deadline=deadline)
 
     def note_too_old(self) -> bool:
         """Notes that its key was refused as too old. True if it had this machine's date, which may be the cause."""
@@ -112,3 +118,15 @@ def encoded(word: Word) -> bytes:
         if isinstance(word, bytes)
         else (word if isinstance(word, str) else str(word)).encode(errors="surrogateescape")
     )
+
+
+def times(**given: datetime | None) -> list[Word]:
+    words: list[Word] = []
+    for name, time in given.items():
+        if time is not None:
+            if not isinstance(time, datetime):
+                raise TypeError(f"`{name.lower()}` must be a datetime with a time zone, not {time!r}")
+            if time.utcoffset() is None:
+                raise ValueError(f"`{name.lower()}` needs a time zone, such as tzinfo=timezone.utc")
+            words += [name, max(0, (time - EPOCH) // timedelta(milliseconds=1))]
+    return words

@@ -78,9 +78,8 @@ class Unfinished:
         self._add(job)
         self._enqueue(job)
 
-    async def close(self, io: Io, seconds: float) -> None:
-        """Waits for the jobs, and gives up those that remain. Raises `UnbookedError` if they include settlements."""
-        deadline = time.monotonic() + seconds
+    async def close(self, io: Io, deadline: float) -> list[Unbooked]:
+        """Waits for the jobs, gives up those that remain, and returns the settlements that are unbooked."""
         while self._open and time.monotonic() < deadline:
             await io.sleep(0.01)
         with self._lock:
@@ -90,15 +89,11 @@ class Unfinished:
             unbooked = list(self._failed.values())
             self._open, self._failed = {}, {}
             self._queue.clear()
-        if unbooked:
-            raise UnbookedError(unbooked)
+        return unbooked
 
     def _at_exit(self) -> None:
-        try:
-            if os.getpid() == self._pid:
-                finish(self.close(self._io, CLOSE_SECONDS))
-        except UnbookedError as error:
-            logger.error("%s", error.message)
+        if os.getpid() == self._pid and (unbooked := finish(self.close(self._io, time.monotonic() + CLOSE_SECONDS))):
+            logger.error("%s", UnbookedError(unbooked).message)
 
     def _add(self, job: Job) -> None:
         with self._lock:
