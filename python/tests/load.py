@@ -13,6 +13,7 @@ import threading
 from quipudb import AsyncQuipu, Quipu
 
 WORKERS = 3
+PREFIX = "load-plans:"
 # The job that a kill has interrupted, and a whole one after it.
 JOBS_BETWEEN_KILLS = 2
 done = {"blocking": [0] * WORKERS, "asyncio": [0] * WORKERS}
@@ -32,6 +33,8 @@ def work(quipu: Quipu, worker: int) -> None:
             job.settle_part({use: 4})
             job.grow({use: 20})
             job.settle({use: 7, credit: -3})
+        with quipu.plans(PREFIX).admit("blocking", {"requests": 1}, estimate={"tokens": 5}, timeout=120) as entry:
+            entry.use({"tokens": 11})
         done["blocking"][worker] += 1
 
 
@@ -43,6 +46,8 @@ async def work_async(quipu: AsyncQuipu, worker: int) -> None:
             await job.settle_part({use: 4})
             await job.grow({use: 20})
             await job.settle({use: 7, credit: -3})
+        entry = await quipu.plans(PREFIX).admit("asyncio", {"requests": 1}, estimate={"tokens": 5}, timeout=120)
+        await entry.finish({"tokens": 11})
         done["asyncio"][worker] += 1
 
 
@@ -58,6 +63,8 @@ async def report(blocking: Quipu, client: AsyncQuipu) -> None:
 async def main() -> None:
     address = os.environ["QUIPU_ADDRESS"]
     with Quipu(address) as blocking:
+        limits = {meter: {"meter": meter, "max": 10**9} for meter in ("requests", "tokens")}
+        blocking.plans(PREFIX).apply({"default": "only", "plans": {"only": limits}})
         # Both start at the same node, so that one kill hits both.
         async with next(
             each for each in iter(lambda: AsyncQuipu(address), None) if each.node == blocking.node

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -22,6 +23,7 @@ from quipudb import (
     Decision,
     HoldEnded,
     OutcomeUnknown,
+    Pass,
     Plans,
     Quipu,
     QuipuError,
@@ -69,6 +71,10 @@ def new_customer(plan: str | None = None) -> str:
 
 def left(customer: str) -> dict[str, int | None]:
     return {name: limit.left for name, limit in api.customer(customer).limits().limits.items()}
+
+
+def has_left(customer: str, expected: dict[str, int]) -> bool:
+    return left(customer) == expected
 
 
 def booked(customer: str) -> tuple[int, int, int]:
@@ -135,7 +141,7 @@ class Administration(unittest.TestCase):
         plans.admit("acme", {"requests": 3})
         [change] = plans.apply({"plans": {"a": {"requests": REQUESTS | {"max": 2}}}}, preview=True).changes
         self.assertEqual((change.plan, change.limit, change.customers, change.customers_above), ("a", "requests", 1, 1))
-        self.assertEqual((plans.get(), plans.apply(file).is_changed), ({"prefix": "q:", **file}, False))
+        self.assertEqual((plans.get(), plans.apply(file).is_changed), (dict(file, prefix="q:"), False))
         self.assertRaisesRegex(
             QuipuError, "plans.a.r.rate", plans.apply, {"plans": {"a": {"r": {"meter": "m", "rate": "0/day"}}}}
         )
@@ -183,8 +189,8 @@ class Administration(unittest.TestCase):
 
     def test_bad_input_is_not_sent(self) -> None:
         proxy = Outage(self)
-        untyped: Any = through(self, proxy)[1]
-        for error, text, arguments in [
+        admit: Any = through(self, proxy)[1].admit
+        cases: list[tuple[type[Exception], str, dict[str, Any]]] = [
             (ValueError, "`customer` must not contain", {"customer": "a}:{b"}),
             (ValueError, "`customer` must have 1 to 128 bytes", {"customer": "ä" * 65}),
             (TypeError, "`customer` must be a string", {"customer": 7}),
@@ -196,10 +202,9 @@ class Administration(unittest.TestCase):
             (ValueError, "`id` must have", {"id": ""}),
             (ValueError, "`seconds` must be from 1", {"seconds": 0.5}),
             (ValueError, "`if_unavailable`", {"if_unavailable": "yes"}),
-        ]:
-            self.assertRaisesRegex(
-                error, text, untyped.admit, **{"customer": "a", "if_unavailable": "allow", **arguments}
-            )
+        ]
+        for error, text, arguments in cases:
+            self.assertRaisesRegex(error, text, partial(admit, customer="a", if_unavailable="allow"), **arguments)
         self.assertEqual(sent(proxy, b"Q.ADMIT"), 0)
         self.assertRaisesRegex(ValueError, "`customer`", api.customer, "a}")
         self.assertRaisesRegex(ValueError, "then: credits", api.customer("a").grant, "a", 1, credit="credits")
@@ -427,8 +432,8 @@ class Passes(unittest.TestCase):
         names = [new_customer() for _ in range(300)]
         with Quipu(ADDRESS) as quipu, ThreadPoolExecutor(8) as threads:
             others = set(threading.enumerate())
-            entries = list(threads.map(lambda name: quipu.plans("p:").admit(name, timeout=20), names))
-            list(threads.map(lambda entry: entry.use({"tokens": 1}), entries * 8))
+            entries = list(threads.map(partial(quipu.plans("p:").admit, timeout=20), names))
+            list(threads.map(Pass.use, entries * 8, [{"tokens": 1}] * 2400))
             wait_until(lambda: all(admin.get(f"p:monthly:{{{name}}}") == 8 for name in names))
             self.assertEqual([each.name for each in set(threading.enumerate()) - others].count("quipudb-passes"), 1)
 
@@ -477,7 +482,7 @@ class Asyncio(unittest.TestCase):
             name = new_customer("single")
             self.assertRaises(asyncio.CancelledError, asyncio.run, request(name, stage))
             expected = {"requests": requests, "monthly": monthly, "running": 1}
-            wait_until(lambda name=name, expected=expected: left(name) == expected)  # type: ignore[misc]
+            wait_until(partial(has_left, name, expected))
         asyncio.run(quipu.close())
 
     def test_an_outage_delays_no_request_beyond_its_admission(self) -> None:

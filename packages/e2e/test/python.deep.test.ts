@@ -8,9 +8,11 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import type { ClusterShardStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { testSeed } from "@quipu/processes/testing";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { pythonVectors } from "./python-vectors.ts";
 
 const source = path.resolve(import.meta.dirname, "../../../python");
 const secret = "the-secret-of-the-admin-0123456789abcdef";
@@ -31,7 +33,7 @@ function hasPython(): boolean {
 describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
   let [directory, python, address] = ["", "", ""];
   let cluster: LocalCluster;
-  const options = () => ({ cwd: directory, env: { ...process.env, QUIPU_ADDRESS: address } });
+  const options = () => ({ cwd: directory, env: { ...process.env, QUIPU_ADDRESS: address, QUIPU_VECTORS: "vectors.json" } });
 
   async function run(program: string, ...words: readonly string[]): Promise<{ stdout: string; stderr: string }> {
     return promisify(execFile)(program, words, options()).catch((error: Error & { stdout: string }) => {
@@ -73,6 +75,7 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     const blocks = [...readFileSync(path.join(source, "README.md"), "utf8").matchAll(/^```python\n(.*?)^```/gms)];
     const program = blocks.map(([, block]) => block).join("\n");
     writeFileSync(path.join(directory, "readme.py"), program.replaceAll("quipu://127.0.0.1:7379", `${address}/1`));
+    writeFileSync(path.join(directory, "vectors.json"), pythonVectors(testSeed("python vectors")));
     await Promise.all([install(), cluster.startNodes()]);
   }, timeout);
 
@@ -94,9 +97,9 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     expect((await run(python, "readme.py")).stdout.trimEnd().split("\n")).toEqual(expected);
   });
 
-  test("passes its own tests: calls, lost replies, cancellation and a wrong cluster id", async () => {
+  test("passes its own tests: calls, plans, lost replies, cancellation and a wrong cluster id", async () => {
     const { stderr } = await run(python, "-m", "unittest", "discover", "source/tests");
-    expect(stderr).toMatch(/^Ran \d\d tests .*\n\nOK$/m);
+    expect(stderr).toMatch(/^Ran \d{2,} tests .*\n\nOK$/m);
   });
 
   test.skipIf(!existsSync(path.join(newestRedisPy, "redis")))("passes them with the newest redis-py too", async () => {
@@ -104,7 +107,7 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     const flush = "import os, quipudb, redis; quipudb.Quipu(os.environ['QUIPU_ADDRESS']).run_idempotent('FLUSHALL')";
     expect((await withNewest("-c", `${flush}; print(redis.__file__)`)).stdout).toContain(newestRedisPy);
     const { stderr } = await withNewest("-m", "unittest", "discover", "source/tests");
-    expect(stderr).toMatch(/^Ran \d\d tests .*\n\nOK$/m);
+    expect(stderr).toMatch(/^Ran \d{2,} tests .*\n\nOK$/m);
   });
 
   test("counts exactly while the node that both clients use, and then the leader, is killed", async () => {
@@ -134,6 +137,9 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
       const [keys, jobs] = [["calls", "use:{a}", "credit:{b}"].map((key) => `load:${kind}:${key}`), BigInt(count)];
       expect(await client.getMany(keys)).toEqual([jobs, 7n * jobs, -3n * jobs]);
       expect(await client.holds({ key: keys[1] as string })).toEqual([]);
+      const limits = ["requests", "tokens"].map((limit) => `load-plans:${limit}:{${kind}}`);
+      expect(await client.getMany(limits)).toEqual([jobs, 11n * jobs]);
+      for (const key of limits) expect(await client.holds({ key })).toEqual([]);
     }
   });
 });

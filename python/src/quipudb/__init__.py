@@ -16,7 +16,14 @@ from ._errors import (
 )
 from ._hold import AsyncHold
 from ._pass import AsyncPass
-from ._plan_results import CustomerLimit, CustomerLimits, PlanChange, PlanChanges, RefusedCount, Usage
+from ._plan_results import (
+    CustomerLimit,
+    CustomerLimits,
+    PlanChange,
+    PlanChanges,
+    RefusedCount,
+    Usage,
+)
 from ._plans import AsyncPlanCustomer, AsyncPlans
 from ._results import (
     CounterInfo,
