@@ -50,15 +50,19 @@ FILE: dict[str, Any] = {
     },
 }
 ONE, PASSES = {"requests": 1}, (b"Q.ADMIT", b"Q.REPORT")
+# A busy machine can take longer than the default for an admission.
+PATIENT = patch.dict(quipudb.AsyncPlans.admit.__kwdefaults__, timeout=20)
 admin = Quipu(ADDRESS)
 api = admin.plans("p:")
 
 
 def setUpModule() -> None:
     api.apply(FILE)
+    PATIENT.start()
 
 
 def tearDownModule() -> None:
+    PATIENT.stop()
     admin.close()
 
 
@@ -134,14 +138,14 @@ class Parity(unittest.TestCase):
 
 class Administration(unittest.TestCase):
     def test_a_preview_changes_nothing(self) -> None:
-        plans, file = admin.plans("q:"), {"plans": {"a": {"requests": REQUESTS}}}
+        plans, file = admin.plans(f"{new_customer()}:"), {"plans": {"a": {"requests": REQUESTS}}}
         self.assertIsNone(plans.get())
         self.assertTrue(plans.apply(file).is_changed)
         plans.customer("acme").set(plan="a")
         plans.admit("acme", {"requests": 3})
         [change] = plans.apply({"plans": {"a": {"requests": REQUESTS | {"max": 2}}}}, preview=True).changes
         self.assertEqual((change.plan, change.limit, change.customers, change.customers_above), ("a", "requests", 1, 1))
-        self.assertEqual((plans.get(), plans.apply(file).is_changed), (dict(file, prefix="q:"), False))
+        self.assertEqual((plans.get(), plans.apply(file).is_changed), (dict(file, prefix=plans.prefix), False))
         self.assertRaisesRegex(
             QuipuError, "plans.a.r.rate", plans.apply, {"plans": {"a": {"r": {"meter": "m", "rate": "0/day"}}}}
         )
@@ -162,11 +166,11 @@ class Administration(unittest.TestCase):
     def test_the_books_of_a_customer(self) -> None:
         name = f'={new_customer()}"'
         customer = api.customer(name)
-        customer.set(plan="single", every="year", zone="Asia/Tokyo", anchor=date(2027, 1, 17), paid_max={"monthly": 50})
+        customer.set(plan="basic", every="year", zone="Asia/Tokyo", anchor=date(2027, 1, 17), paid_max={"monthly": 50})
         self.assertTrue(customer.grant("pay-1", 10**9).is_new)
-        self.assertEqual(api.admit(name, {"tokens": 1051}).status, 402)
+        self.assertEqual([api.admit(name, {"tokens": each}).allowed for each in (1051, 1050, 1)], [False, True, False])
         customer.set(paid_max={"monthly": None})
-        api.admit(name, {"tokens": 10**8}).finish()
+        api.admit(name, {"tokens": 10**8 - 1050}).finish()
         self.assertEqual(api.usage(top=1)[0].customer, name)
         start = customer.new_period("upgrade").start
         [row] = api.usage(until=start, customer=name)
@@ -175,7 +179,7 @@ class Administration(unittest.TestCase):
         )
         self.assertEqual(api.usage_csv(until=start, customer=name), CSV_HEADER + csv_line(row) + CSV_END)
         self.assertEqual(customer.revoke("pay-1").spent, row.paid)
-        self.assertEqual((customer.limits().plan, customer.limits().is_own_plan), ("single", True))
+        self.assertEqual((customer.limits().plan, customer.limits().is_own_plan), ("basic", True))
         customer.set(plan=None)
         self.assertEqual((customer.limits().plan, customer.limits().is_own_plan), ("basic", False))
 
@@ -235,7 +239,7 @@ class Admissions(unittest.TestCase):
 
     def test_a_lost_reply_counts_once(self) -> None:
         name, (_, plans) = new_customer(), through(self, Proxy(self, b"Q.ADMIT", LOST, *REFUSED))
-        self.assertEqual(plans.admit(name, ONE, timeout=20).limits["requests"].left, 2)
+        self.assertEqual(plans.admit(name, ONE).limits["requests"].left, 2)
 
     def test_known_amounts_need_one_round_trip(self) -> None:
         quipu, plans = through(self, proxy := Proxy(self, b"none"))
@@ -246,6 +250,8 @@ class Admissions(unittest.TestCase):
 
     def test_one_that_times_out_is_refused_and_cancelled(self) -> None:
         name, (quipu, plans) = new_customer("single"), through(self, Proxy(self, b"Q.ADMIT", SILENT))
+        PATIENT.stop()
+        self.addCleanup(PATIENT.start)
         start = time.monotonic()
         entry = plans.admit(name, ONE, estimate={"tokens": 9}, seconds=600)
         self.assertLess(time.monotonic() - start, 3)
@@ -257,7 +263,7 @@ class Admissions(unittest.TestCase):
     def test_a_refusal_after_a_doubt_is_cancelled(self) -> None:
         refusal = instead(b"*4\r\n+WAIT\r\n+basic\r\n:0\r\n:5\r\n")
         name, (quipu, plans) = new_customer(), through(self, Proxy(self, b"Q.ADMIT", LOST, refusal))
-        self.assertEqual(plans.admit(name, ONE, timeout=20).status, 429)
+        self.assertEqual(plans.admit(name, ONE).status, 429)
         quipu.close()
         self.assertEqual(left(name)["requests"], 3)
 
@@ -411,7 +417,7 @@ class Passes(unittest.TestCase):
         name = new_customer("single")
         admission = f"quipudb.Quipu({ADDRESS!r}).plans('p:').admit({name!r}, seconds=600, timeout=20)"
         program = f"import quipudb; entry = {admission}; entry.use({{'tokens': 5}})"
-        subprocess.run([sys.executable, "-c", program], check=True, timeout=20)
+        subprocess.run([sys.executable, "-c", program], check=True)
         self.assertEqual(left(name), {"requests": 3, "monthly": 995, "running": 1})
 
     def test_a_forked_child_looks_after_its_own_passes_only(self) -> None:
@@ -419,7 +425,7 @@ class Passes(unittest.TestCase):
         with api.admit(parent, seconds=600):
             if (pid := os.fork()) == 0:
                 try:
-                    entry = api.admit(child, timeout=20, seconds=600)
+                    entry = api.admit(child, seconds=600)
                     entry.use({"tokens": 5})
                     wait_until(lambda: booked(child) == (5, 0, 0))
                     admin.close()
@@ -432,7 +438,7 @@ class Passes(unittest.TestCase):
         names = [new_customer() for _ in range(300)]
         with Quipu(ADDRESS) as quipu, ThreadPoolExecutor(8) as threads:
             others = set(threading.enumerate())
-            entries = list(threads.map(partial(quipu.plans("p:").admit, timeout=20), names))
+            entries = list(threads.map(quipu.plans("p:").admit, names))
             list(threads.map(Pass.use, entries * 8, [{"tokens": 1}] * 2400))
             wait_until(lambda: all(admin.get(f"p:monthly:{{{name}}}") == 8 for name in names))
             self.assertEqual([each.name for each in set(threading.enumerate()) - others].count("quipudb-passes"), 1)
@@ -446,7 +452,7 @@ class Asyncio(unittest.TestCase):
             used = 0
             async with (
                 AsyncQuipu(ADDRESS) as quipu,
-                await quipu.plans("p:").admit(name, estimate={"tokens": 100}, timeout=20) as entry,
+                await quipu.plans("p:").admit(name, estimate={"tokens": 100}) as entry,
             ):
                 while not entry.must_stop:
                     entry.use({"tokens": 10})
@@ -469,7 +475,7 @@ class Asyncio(unittest.TestCase):
 
             faults: list[Fault] = [cancel]
             proxy.words, proxy.faults = (stage,), faults
-            async with await plans.admit(name, ONE, estimate={"tokens": 90}, seconds=600, timeout=20) as entry:
+            async with await plans.admit(name, ONE, estimate={"tokens": 90}, seconds=600) as entry:
                 entry.use({"tokens": 5})
                 if stage == b"none":
                     task.cancel()

@@ -33,7 +33,10 @@ function hasPython(): boolean {
 describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
   let [directory, python, address] = ["", "", ""];
   let cluster: LocalCluster;
-  const options = () => ({ cwd: directory, env: { ...process.env, QUIPU_ADDRESS: address, QUIPU_VECTORS: "vectors.json" } });
+  const options = () => ({
+    cwd: directory,
+    env: { ...process.env, QUIPU_ADDRESS: address, QUIPU_VECTORS: "vectors.json" },
+  });
 
   async function run(program: string, ...words: readonly string[]): Promise<{ stdout: string; stderr: string }> {
     return promisify(execFile)(program, words, options()).catch((error: Error & { stdout: string }) => {
