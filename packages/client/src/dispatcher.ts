@@ -275,6 +275,8 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
     if (this.#queue.length > 0) this.wake();
     if (batch.isOver) return;
+    // The server has served the other commands, so a long pause would hold up calls that it would serve too.
+    if (batch.isPipeline && batch.callers < batch.operations) this.#backoff.reset();
     batch.lastRefusal = replyQuipuError(error);
     this.#lastRefusal = isPassing ? batch.lastRefusal : undefined;
     if (code === "INDOUBT" || isHalfApplied) batch.inDoubt = true;
@@ -544,6 +546,8 @@ export class Dispatcher implements AttemptOwner, Lane {
   }
 
   #watchDeadline(delayMs: number): void {
+    // A caller that is told of its deadline may already have made the next call.
+    this.#cancelDeadline?.();
     this.#cancelDeadline = this.#options.ports.clock.setTimer(delayMs, () => {
       this.#cancelDeadline = undefined;
       const now = this.#options.ports.clock.monotonicMs();

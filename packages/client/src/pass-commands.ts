@@ -99,7 +99,8 @@ export function respPassPorts(lanes: Lanes): PassPorts {
     uniqueId: () => lanes.uniqueId(),
     admit(admission, limit, resolve, reject) {
       sendAdmission(lanes, admission, true, limit, resolve, (error) => {
-        if (error.code !== "IDEMPOTENCY_EXPIRED" || error.outcome !== "definite") return reject(error);
+        if (error.code !== "IDEMPOTENCY_EXPIRED" || error.outcome !== "definite")
+          return reject(lockout(error) ?? error);
         // The id is new, so this machine has been suspended, or the cluster's time has jumped.
         for (const lane of lanes.all) lane.doubtClock();
         const leftMs = limit.timeoutMs - (lanes.clusterTimeMs(lanes.clock.monotonicMs()) - admission.atMs);
@@ -107,14 +108,16 @@ export function respPassPorts(lanes: Lanes): PassPorts {
       });
     },
     report: (report, resolve, reject) => sendReport(lanes, report, resolve, reject),
-    isOutage: (error) => (isOutage(error) || hasCode(error, "ABORTED", "NOT_READY")) && !isLockedOut(error),
+    isOutage: (error) => isOutage(error) || hasCode(error, "ABORTED", "NOT_READY"),
     warn: (message) => process.emitWarning(message, "QuipuWarning"),
   };
 }
 
-/** True if a call has timed out because the server refuses the client's token. That must not make requests free. */
-function isLockedOut(error: unknown): boolean {
-  return error instanceof QuipuError && (error.code === "UNAUTHENTICATED" || isLockedOut(error.cause));
+/** Returns the real error if an admission has timed out because its token is refused. That must not make requests free. */
+function lockout({ cause, outcome }: QuipuError): QuipuError | undefined {
+  for (let each = cause; each instanceof QuipuError; each = each.cause)
+    if (each.code === "UNAUTHENTICATED") return new QuipuError(each.code, each.message, { outcome });
+  return undefined;
 }
 
 function sendAdmission(

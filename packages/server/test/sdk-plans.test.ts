@@ -253,3 +253,17 @@ test("bad input names its place, is never a free request, and changes nothing", 
   }
   expect([await booked(), (await acme.limits()).plan]).toEqual([0n, "pro"]);
 });
+
+test("a listener that finishes the pass books all amounts of the call that has aborted it", async () => {
+  const { api, clock, booked } = await setUp();
+  const pass = await api.admit("acme");
+  pass.signal.addEventListener("abort", () => void pass.finish());
+  for (const tokens of [9_000, 900]) {
+    pass.use({ tokens });
+    await clock.advance(1);
+  }
+  pass.use({ tokens: 100, images: 1 });
+  expect(pass.signal.aborted).toBe(true);
+  await pass.finish();
+  expect([await booked(), await booked("images")]).toEqual([10_000n, 1n]);
+});

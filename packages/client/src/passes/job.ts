@@ -59,6 +59,8 @@ export class Job {
   /** Why the work should stop. */
   stopReason: QuipuError | undefined = undefined;
   onStop: ((reason: QuipuError) => void) | undefined = undefined;
+  /** Its place among the jobs that its owner watches, or -1. */
+  watchedAt = -1;
   readonly #owner: JobOwner;
   readonly #meters: Meter[] = [];
   readonly #wasAdmittedOpen: boolean;
@@ -116,19 +118,22 @@ export class Job {
     const meter = this.#meters.find((each) => each.name === name) ?? this.#addMeter(name);
     if (meter.used + amount > amountMax) throw invalid(`use.${name}: the total of a pass must be at most 10^15`);
     meter.used += amount;
-    if (meter.isSpent) this.#stopFor(meter);
-    else if (!this.#isFlushDue && !this.#isSending && this.#isUrgent(meter)) {
+  }
+
+  /** Notes that the work goes on. Call it after all amounts are counted, because a listener of the signal may finish the pass. */
+  touch(): void {
+    if (this.#isOver) return;
+    if (!this.#wasUsed) {
+      this.#wasUsed = true;
+      this.#owner.watch(this);
+    }
+    for (const meter of this.#meters) {
+      if (meter.isSpent) this.#stopFor(meter);
+      if (this.#isFlushDue || this.#isSending || !this.#isUrgent(meter)) continue;
       // Not at once, because `finish` often follows in the same turn.
       this.#isFlushDue = true;
       this.#owner.flushSoon(this);
     }
-  }
-
-  /** Notes that the work goes on. */
-  touch(): void {
-    if (this.#wasUsed || this.#isOver) return;
-    this.#wasUsed = true;
-    this.#owner.watch(this);
   }
 
   /** Sends the last report, if one is needed. Resolves when it is booked, or when its caller should not wait any longer. */

@@ -78,8 +78,11 @@ const idStartLength = 16;
 
 export class PassKeeper implements JobOwner {
   readonly #ports: PassPorts;
-  /** The jobs that have something to renew or to report. */
-  readonly #watched = new Set<Job>();
+  /**
+   * The jobs that have something to renew or to report. Not a Set: the tables that one discards keep ended jobs alive
+   * until the next full garbage collection.
+   */
+  readonly #watched: Job[] = [];
   /** The two queues: the jobs whose id the server may not know. */
   readonly #late = new Set<Job>();
   readonly #cancellations = new Set<Job>();
@@ -227,12 +230,16 @@ export class PassKeeper implements JobOwner {
 
   watch(job: Job): void {
     if (this.#phase === "closed") return job.abandon(closedError("unknown"));
-    this.#watched.add(job);
+    if (job.watchedAt < 0) job.watchedAt = this.#watched.push(job) - 1;
     this.#cancelTimer ??= this.#ports.clock.setTimer(tickMs, this.#onTimer);
   }
 
   unwatch(job: Job): void {
-    this.#watched.delete(job);
+    if (job.watchedAt >= 0) {
+      const last = this.#watched.pop() as Job;
+      if (last !== job) this.#watched[(last.watchedAt = job.watchedAt)] = last;
+      job.watchedAt = -1;
+    }
     if (job.isLate) {
       this.#queueOf(job).delete(job);
       this.#backlog.delete(job);
@@ -243,13 +250,13 @@ export class PassKeeper implements JobOwner {
   readonly #onTimer = (): void => {
     this.#cancelTimer = undefined;
     this.tick(false);
-    if (this.#watched.size > 0) this.#cancelTimer ??= this.#ports.clock.setTimer(tickMs, this.#onTimer);
+    if (this.#watched.length > 0) this.#cancelTimer ??= this.#ports.clock.setTimer(tickMs, this.#onTimer);
   };
 
   /** Sends the reports that are due; with `isEager`, all usage. */
   tick(isEager: boolean): void {
     const nowMs = this.#ports.clock.monotonicMs();
-    for (const job of this.#watched) job.tick(nowMs, isEager);
+    for (const job of [...this.#watched]) if (job.watchedAt >= 0) job.tick(nowMs, isEager);
   }
 
   flushSoon(job: Job): void {
@@ -357,7 +364,7 @@ export class PassKeeper implements JobOwner {
   }
 
   get #isIdle(): boolean {
-    return this.#watched.size === 0 && this.#awaited === 0;
+    return this.#watched.length === 0 && this.#awaited === 0;
   }
 
   #wakeIfIdle(): void {

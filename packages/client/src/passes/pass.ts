@@ -101,7 +101,6 @@ export class Pass implements AsyncDisposable {
     const job = this.#job;
     if (job === undefined) throw invalid(`the pass was refused (${this.verdict}): check pass.allowed before the work`);
     if (job.isEnding) throw new QuipuError("HOLD_ENDED", "the pass is finished, so this usage is not booked");
-    job.touch();
     let failure: unknown;
     for (const name of namesOf(amounts, "use")) {
       try {
@@ -110,6 +109,7 @@ export class Pass implements AsyncDisposable {
         failure ??= error;
       }
     }
+    job.touch();
     if (failure !== undefined) throw failure as QuipuError;
   }
 
