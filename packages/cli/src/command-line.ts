@@ -21,6 +21,7 @@ export const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new M
   ["restore", async () => (await import("./commands/restore.ts")).restoreCommand()],
   ["datastore", async () => (await import("./commands/datastore.ts")).datastoreCommand()],
   ["gateway", async () => (await import("./commands/gateway.ts")).gatewayCommand()],
+  ["plans", async () => (await import("./commands/plans.ts")).plansCommand()],
   ["rules", async () => (await import("./commands/rules.ts")).rulesCommand()],
   ["lock", async () => (await import("./commands/lock.ts")).lockCommand()],
   ["locks", async () => (await import("./commands/lock.ts")).locksCommand()],

@@ -20,6 +20,7 @@ export function csvTime(ms: number): string {
   let text = isoTimes.get(ms);
   if (text === undefined) {
     if (isoTimes.size === isoTimesMax) isoTimes.clear();
+    // oxlint-disable-next-line no-restricted-globals -- It formats a given time, and reads no clock.
     isoTimes.set(ms, (text = new Date(ms).toISOString()));
   }
   return text;

@@ -214,7 +214,7 @@ export { isDecision } from "./operations/plans.ts";
 export { needsShared } from "./plans/head.ts";
 export type { Admit, Demand, Report } from "./plans/request.ts";
 export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";
-export { type CheckedPlans, checkPlans, plansFileBytesMax, prefixOfPlans } from "./book/check-plans.ts";
+export { type CheckedPlans, checkPlans, prefixOfPlans } from "./book/check-plans.ts";
 export { bookAt, compilePlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
 export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";
 export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";

@@ -1,19 +1,16 @@
 /** `quipu export`: writes counters, strings, hashes, sets, sorted sets and rules, or the windows of counters, to standard output or a file. */
-import { once } from "node:events";
-import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
-import { invalidConfiguration, QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
-import { fileProblem } from "@quipu/platform/process/file-problem";
-import { inertText } from "@quipu/platform/terminal/inert-text";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, printable } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
-import { openStream, respAddressOf } from "quipudb/admin/endpoint";
+import { respAddressOf } from "quipudb/admin/endpoint";
 import { databaseCount } from "quipudb/common/limits";
 import { csvEnd, csvHeader } from "quipudb/http/windows-csv";
 import { databaseIn, databaseOption, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
+import { openOutput, type Output, saveDownload } from "./output-file.ts";
 import { endpointOption } from "./output.ts";
 
 interface ExportCommandOptions {
@@ -48,9 +45,9 @@ export function exportCommand(): Command {
     .addHelpText(
       "after",
       `
-quipu import reads jsonl and csv, but only jsonl includes rules. Clients can
-keep writing: up to 512 counters with the same {hash tag} are read at one point
-in time, and other keys may be read at different times.
+quipu import reads jsonl and csv, but only jsonl includes rules and plans.
+Clients can keep writing: up to 512 counters with the same {hash tag} are read
+at one point in time, and other keys may be read at different times.
 
 --windows requires an HTTP endpoint. Invoice only rows whose state is final. The
 output is complete only if the last row's state is end.
@@ -80,25 +77,8 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
     // The default prefix is empty. Any other empty value is a mistake, which the server refuses.
     if (value !== undefined && (value !== "" || name !== "prefix")) query.set(name, String(value));
   }
-  const pieces = await openStream(options.endpoint, `/v1/windows.csv?${query.toString()}`, process.env);
-  const output = await openOutput(file);
-  try {
-    const end = Buffer.from(`\n${csvEnd}`);
-    let [tail, bytes] = [Buffer.alloc(0), 0];
-    for await (const piece of pieces) {
-      bytes += piece.length;
-      await output.write(piece);
-      tail = Buffer.concat([tail, piece.subarray(-end.length)]).subarray(-end.length);
-    }
-    if (!tail.equals(end)) {
-      const text = "the download was cut off before its last row; run the export again";
-      throw new QuipuError("CONNECTION_LOST", text, { outcome: "definite" });
-    }
-    await output.end();
-    if (bytes === csvHeader.length + csvEnd.length) process.stderr.write(noWindowsNote);
-  } finally {
-    output.discard();
-  }
+  const bytes = await saveDownload(options.endpoint, `/v1/windows.csv?${query.toString()}`, file, csvEnd);
+  if (bytes === csvHeader.length + csvEnd.length) process.stderr.write(noWindowsNote);
 }
 
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
@@ -151,58 +131,4 @@ function describe({ omitted }: ExportResult, changedSets: readonly string[]): vo
   const text = `${formatCount(omitted)} entries were omitted because they have scheduled or expiring grants, or binary data`;
   if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl to include them.\n`);
   if (omitted + changedSets.length > 0) throw new AlreadyReported();
-}
-
-interface Output {
-  readonly write: (bytes: Uint8Array) => Promise<void>;
-  readonly end: () => Promise<void>;
-  /** Removes the file unless it is complete. */
-  readonly discard: () => void;
-}
-
-/**
- * Opens the output. A file gets its final name only when it is complete, so a partial export never looks complete and
- * never replaces an older one.
- */
-async function openOutput(file: string): Promise<Output> {
-  const failed = (cause: unknown): never => {
-    // The reader has closed the pipe, as in `quipu export | head`.
-    if ((cause as NodeJS.ErrnoException).code === "EPIPE") throw new AlreadyReported();
-    const code = (cause as NodeJS.ErrnoException).code === "ENOSPC" ? "DISK_FULL" : "INVALID_CONFIGURATION";
-    const name = file === "-" ? "to standard output" : file;
-    throw new QuipuError(code, `cannot write ${name}: ${fileProblem(cause)}`, { cause });
-  };
-  const isFile = file !== "-" && isRegularOrNew(file);
-  const written = isFile ? `${file}.incomplete` : file;
-  const stream = file === "-" ? process.stdout : createWriteStream(written, { mode: 0o600, flush: isFile });
-  // The write callbacks report the error.
-  stream.on("error", () => undefined);
-  if (file !== "-") await once(stream, "open").catch(failed);
-  const forTerminal = stream === process.stdout && process.stdout.isTTY ? new TextDecoder() : undefined;
-  return {
-    write: (bytes) =>
-      new Promise<void>((resolve, reject) => {
-        const chunk = forTerminal === undefined ? bytes : inertText(forTerminal.decode(bytes, { stream: true }));
-        stream.write(chunk, (error) => (error instanceof Error ? reject(error) : resolve()));
-      }).catch(failed),
-    end: async () => {
-      if (file === "-") return;
-      stream.end();
-      await once(stream, "close").catch(failed);
-      if (isFile) renameSync(written, file);
-    },
-    discard: () => {
-      if (isFile) rmSync(written, { force: true });
-    },
-  };
-}
-
-/** False for a pipe, a device or a link, such as /dev/stdout. */
-function isRegularOrNew(file: string): boolean {
-  try {
-    return lstatSync(file).isFile();
-  } catch {
-    // The file is new. If there is another problem, opening the file reports it.
-    return true;
-  }
 }

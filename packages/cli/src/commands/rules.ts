@@ -1,13 +1,12 @@
 /** `quipu rules …`: lists the rules for key prefixes, and applies rules from a file; manages the rules for single keys. */
 import type { KeyRuleDocument, KeyRuleList } from "quipudb/http/key-rules";
-import { buffer } from "node:stream/consumers";
-import { decodeText, readTextFile } from "@quipu/platform/process/text-file";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
 import { askNode, type NodeOptions, printResult, wholeNumber, withNodeOptions } from "./output.ts";
 import { readRules } from "./rules-file.ts";
+import { readFileOrInput } from "./yaml-file.ts";
 
 interface CommonOptions extends NodeOptions {
   readonly database: number;
@@ -68,7 +67,7 @@ function applyCommand(): Command {
     .option("--force", "apply even if existing counters violate the rules")
     .action(async (file: string, options: ApplyOptions) => {
       const { dryRun = false, prune, force = false } = options;
-      const text = file === "-" ? decodeText(await buffer(process.stdin), file) : readTextFile(file);
+      const text = await readFileOrInput(file);
       const body = { rules: readRules(text, file), prune, force, dryRun };
       const path = `/v1/rules?database=${options.database}`;
       const reply = await askNode<RuleChangesReply>(options.endpoint, "PUT", path, body);

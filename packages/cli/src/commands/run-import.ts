@@ -179,7 +179,7 @@ async function compareFile(file: RecordFile, options: ImportCommandOptions): Pro
     const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
     let page: BoundedEntry[] = [];
     for await (const { record } of readRecords(file)) {
-      if ("properties" in record) continue;
+      if (!("value" in record)) continue;
       page.push(record);
       if (page.length < linesPerPage) continue;
       await comparePage(result, page, stores);

@@ -4,7 +4,7 @@
  */
 import { appendCommand, encodeCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
 import { csvHeader, writeCsvRow } from "./csv-format.ts";
-import { writeJsonLine, writeKeyRuleLine, writePeriodLine } from "./json-lines-format.ts";
+import { writeCustomerPlanLine, writeJsonLine, writeKeyRuleLine, writePeriodLine } from "./json-lines-format.ts";
 import type { BoundedEntry, QuipuReader } from "./quipu-reader.ts";
 
 export const exportFormats = ["jsonl", "csv", "redis"] as const;
@@ -35,10 +35,20 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
   if (format === "csv") await write(encodeUtf8(csvHeader));
   if (format === "redis" && database !== 0) await write(encodeCommand(["SELECT", String(database)]));
   if (format === "jsonl") {
-    // Rules come first, so that they apply to the counters when those are imported.
+    // Plans and rules come first, so that they apply to the counters when those are imported.
+    for (const { plans } of await reader.plans(prefix)) {
+      await write(encodeUtf8(`${JSON.stringify(plans)}\n`));
+      result.rules += 1;
+    }
     for (const [rule, properties] of await reader.rules(prefix)) {
+      // A rule that only holds plans has no words.
+      if (properties === "") continue;
       await write(encodeUtf8(`${JSON.stringify({ rule, properties })}\n`));
       result.rules += 1;
+    }
+    for await (const page of reader.customerPlans(prefix)) {
+      await write(encodeUtf8(page.map(writeCustomerPlanLine).join("")));
+      result.rules += page.length;
     }
     for await (const page of reader.periods(prefix)) {
       await write(encodeUtf8(page.map(writePeriodLine).join("")));

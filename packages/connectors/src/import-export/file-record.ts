@@ -6,7 +6,7 @@ import { int64Parse } from "@quipu/core";
 import { encodeUtf8, utf8Length } from "@quipu/protocol";
 import { noValue, scoreValue } from "./entry.ts";
 import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
-import type { BoundedEntry, KeyRuleRecord, PeriodRecord } from "./quipu-reader.ts";
+import type { BoundedEntry, CustomerPlanRecord, KeyRuleRecord, PeriodRecord, PlansRecord } from "./quipu-reader.ts";
 
 export interface RuleRecord {
   readonly rule: string;
@@ -14,7 +14,10 @@ export interface RuleRecord {
   readonly properties: string;
 }
 
-export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord | PeriodRecord;
+/** The records whose `properties` are words of a command. */
+export type WordsRecord = RuleRecord | KeyRuleRecord | PeriodRecord;
+
+export type FileRecord = BoundedEntry | WordsRecord | PlansRecord | CustomerPlanRecord;
 
 export const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field", "member", "score"] as const;
 export type FieldName = (typeof fieldNames)[number];
@@ -46,7 +49,7 @@ export function entryFrom(fields: Fields): BoundedEntry {
   };
 }
 
-const isBound = (bound: string | null): bound is string => bound !== null && bound !== "NONE";
+const isBound = (bound: string | null): bound is string => bound !== null && bound !== "NONE" && bound !== "RULE";
 
 /** A member with a score belongs to a sorted set, and one without to a set. */
 function memberFrom(member: string, { key, expiresAtMs, score = "", field, value, min, max }: Fields): BoundedEntry {
@@ -79,7 +82,7 @@ function timeFrom(text: string): number {
 
 function boundFrom(name: string, text: string | undefined): string | null {
   if (text === undefined || text === "") return null;
-  if (text !== "NONE" && int64Parse(encodeUtf8(text)) === undefined) {
+  if (isBound(text) && int64Parse(encodeUtf8(text)) === undefined) {
     throw new LineProblem(`${name} is neither a 64-bit integer nor NONE: ${text}`);
   }
   return text;

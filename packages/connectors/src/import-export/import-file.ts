@@ -7,7 +7,7 @@ import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { shownText } from "./entry.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
-import type { BoundedEntry } from "./quipu-reader.ts";
+import type { BoundedEntry, CustomerPlanRecord } from "./quipu-reader.ts";
 import { checkFile, readRecords, type RecordFile } from "./read-file.ts";
 import { Report } from "./report.ts";
 
@@ -44,9 +44,28 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
     };
     window.add(target.run([command, name, ...properties.split(" ")]).catch(onError));
   };
+  const setPlan = async ({ customer, plan }: CustomerPlanRecord): Promise<void> => {
+    if (!window.hasRoom) await window.room();
+    const onError = (error: unknown): void => {
+      // A customer can have a plan that was removed at the moment at which it was given.
+      if (!hasCode(error, "NOT_FOUND", "INVALID_ARGUMENT")) throw errorOfRule(decodeUtf8(customer), error);
+      report.rules -= 1;
+      report.count({ key: shownText(customer), why: `its plan was not set: ${error.message}`, next: "again" });
+    };
+    window.add(target.bulk.runIdempotent(["Q.PLAN", customer, plan]).catch(onError));
+  };
+  let wasPlan = false;
   for await (const { record } of readRecords(options)) {
-    if ("properties" in record) {
-      if ("key" in record) await setOwn("Q.BOUND", record.key, record.properties);
+    // These commands keep no order with others, and a counter that follows needs the limits of its customer's plan.
+    if (wasPlan && !("plan" in record)) await window.empty();
+    wasPlan = "plan" in record;
+    if (!("value" in record)) {
+      if ("plan" in record) await setPlan(record);
+      else if ("plans" in record) {
+        await target.bulk.runIdempotent(["Q.PLANS", "APPLY", JSON.stringify(record.plans)]).catch((error: unknown) => {
+          throw errorOfRule(record.plans.prefix, error);
+        });
+      } else if ("key" in record) await setOwn("Q.BOUND", record.key, record.properties);
       else if ("customer" in record) await setOwn("Q.PERIOD", record.customer, record.properties);
       else {
         await target.setRule(record.rule, record.properties).catch((error: unknown) => {

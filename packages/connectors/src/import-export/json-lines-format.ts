@@ -3,16 +3,26 @@
  * also be numbers.
  */
 import { isUtf8 } from "node:buffer";
-import { int64Parse } from "@quipu/core";
+import { hasCode, int64Parse } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
+import { checkPlans, isCustomerName, planNamePattern } from "@quipu/state";
 import { Refusal } from "@quipu/state/redis";
 import { checkPrefix, readKeyRuleWords, readPeriodWords, readRuleWords } from "quipudb/rules/rule-words";
+import { zones } from "quipudb/rules/zones";
 import { z } from "zod";
-import { attempt, bytesOf, entryFrom, type FileLine, type FileRecord, LineProblem } from "./file-record.ts";
+import {
+  attempt,
+  bytesOf,
+  entryFrom,
+  type FileLine,
+  type FileRecord,
+  LineProblem,
+  type WordsRecord,
+} from "./file-record.ts";
 import type { InputFile } from "./input-file.ts";
 import { keyBytesMax } from "./limits.ts";
 import { refuseNearNames } from "./near-names.ts";
-import type { BoundedEntry, KeyRuleRecord, PeriodRecord } from "./quipu-reader.ts";
+import type { BoundedEntry, CustomerPlanRecord, KeyRuleRecord, PeriodRecord, PlansRecord } from "./quipu-reader.ts";
 
 /** A string, or a safe integer. Larger numbers are refused, because JSON.parse has already rounded them. */
 const text = z.union([z.string(), z.int().transform(String)], {
@@ -28,6 +38,11 @@ const keyRuleSchema = z.union([
 const periodSchema = z.union([
   z.strictObject({ customer: z.string(), properties: z.string() }),
   z.strictObject({ customerBase64: bytes, properties: z.string() }),
+]);
+const planName = z.string().regex(planNamePattern, "not the name of a plan");
+const customerPlanSchema = z.union([
+  z.strictObject({ customer: z.string(), plan: planName }),
+  z.strictObject({ customerBase64: bytes, plan: planName }),
 ]);
 const positive = z.int().positive();
 const grantFields = {
@@ -77,6 +92,8 @@ function readJsonLine(line: string): FileRecord {
   }
   if (typeof document !== "object" || document === null || Array.isArray(document))
     throw new LineProblem('expected one object on each line, such as {"key":"stock:7","value":"12"}');
+  const ofPlans = "key" in document || "keyBase64" in document ? undefined : plansFrom(document);
+  if (ofPlans !== undefined) return ofPlans;
   const rule = ruleFrom(document);
   if (rule !== undefined) return checkedRule(rule);
   refuseNearNames(Object.keys(document), entryNames, "property");
@@ -121,8 +138,24 @@ function readJsonLine(line: string): FileRecord {
   };
 }
 
+/** Reads the plans of a prefix, or the plan of a customer. Returns undefined if the line is neither. */
+function plansFrom(document: object): PlansRecord | CustomerPlanRecord | undefined {
+  if ("plan" in document) {
+    const { plan, ...name } = checked(customerPlanSchema, document);
+    const customer = "customer" in name ? encodeUtf8(name.customer) : Buffer.from(name.customerBase64, "base64");
+    if (!isCustomerName(customer))
+      throw new LineProblem("customer: expected a prefix and a hash tag, such as api:{acme}");
+    return { customer, plan };
+  }
+  try {
+    return "plans" in document ? { plans: checkPlans(document, zones).file } : undefined;
+  } catch (error) {
+    throw hasCode(error, "INVALID_ARGUMENT") ? new LineProblem(error.message) : error;
+  }
+}
+
 /** Reads a rule or a period. Returns undefined if the line is neither. */
-function ruleFrom(document: object): Exclude<FileRecord, BoundedEntry> | undefined {
+function ruleFrom(document: object): WordsRecord | undefined {
   if ("rule" in document) return checked(ruleSchema, document);
   if (("customer" in document && "properties" in document) || "customerBase64" in document) {
     const period = checked(periodSchema, document);
@@ -136,7 +169,7 @@ function ruleFrom(document: object): Exclude<FileRecord, BoundedEntry> | undefin
 }
 
 /** Parses the properties as the server will, so that a mistake is found before anything is imported. */
-function checkedRule(record: Exclude<FileRecord, BoundedEntry>): FileRecord {
+function checkedRule(record: WordsRecord): FileRecord {
   const words = record.properties.trim().split(/\s+/);
   const args = words.map(encodeUtf8);
   try {
@@ -181,6 +214,10 @@ export function writeKeyRuleLine({ key, properties }: KeyRuleRecord): string {
 
 export function writePeriodLine({ customer, properties }: PeriodRecord): string {
   return `${JSON.stringify({ ...property("customer", customer), properties })}\n`;
+}
+
+export function writeCustomerPlanLine({ customer, plan }: CustomerPlanRecord): string {
+  return `${JSON.stringify({ ...property("customer", customer), plan })}\n`;
 }
 
 function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {

@@ -1,6 +1,7 @@
 /** Reads counters, strings, fields and members from Quipu, many at a time. */
-import { ignoring, namedResult } from "@quipu/core";
-import { encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { ignoring, namedResult, type PlansFile } from "@quipu/core";
+import { decodeUtf8, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { prefixOfCustomer } from "@quipu/state";
 import { type Address, itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
 import { type Entry, type EntryName, integerOf, isEqual, shownText } from "./entry.ts";
 import {
@@ -22,7 +23,7 @@ const membersPerPageMax = 20_000;
 
 /**
  * An entry with the bounds of its key's own rule. "NONE" means no bound, although the
- * prefix has one.
+ * prefix has one. "RULE" means the bound of a plan, which the value is beyond.
  */
 export interface BoundedEntry extends Entry {
   readonly min: string | null;
@@ -48,6 +49,17 @@ export interface PeriodRecord {
   readonly properties: string;
 }
 
+/** The plans of a prefix, as `Q.PLANS APPLY` takes them. */
+export interface PlansRecord {
+  readonly plans: PlansFile & { readonly prefix: string };
+}
+
+/** The plan that a customer, such as `api:{acme}`, was given. */
+export interface CustomerPlanRecord {
+  readonly customer: Uint8Array;
+  readonly plan: string;
+}
+
 /** The rule for one key. `properties` are words of `Q.RULE SET key EXACT`. */
 export interface KeyRuleRecord {
   readonly key: Uint8Array;
@@ -59,6 +71,7 @@ export class QuipuReader {
   readonly changedSets: string[] = [];
   readonly #link: Pipeline;
   readonly #collections: CollectionSource;
+  #planPrefixes: Promise<readonly string[]> | undefined;
 
   private constructor(link: Pipeline) {
     this.#link = link;
@@ -180,6 +193,39 @@ export class QuipuReader {
     }
   }
 
+  /** Returns the plans whose prefix begins with `prefix`. */
+  async plans(prefix: string): Promise<readonly PlansRecord[]> {
+    const prefixes = (await this.#prefixesWithPlans()).filter((each) => each.startsWith(prefix));
+    const texts = (await this.#run(prefixes.map((each) => ["Q.PLANS", "GET", each]))).flatMap(
+      (reply) => replyText(reply) ?? [],
+    );
+    return texts.map((text) => ({ plans: JSON.parse(text) as PlansRecord["plans"] }));
+  }
+
+  /** Reads the plans of the customers whose name begins with `prefix`, whether they have keys or not. */
+  async *customerPlans(prefix: string): AsyncGenerator<readonly CustomerPlanRecord[], void, undefined> {
+    const prefixes = await this.#prefixesWithPlans();
+    if (prefixes.length === 0) return;
+    for await (const found of this.#scan(["Q.RULE", "SCAN"], prefix, ["PLANS"])) {
+      // A customer may have got a plan while the plans of its prefix were being deleted.
+      const names = found.filter((name) => prefixes.includes(decodeUtf8(prefixOfCustomer(name))));
+      const replies = await this.#run(names.map((name) => ["Q.LIMITS", name]));
+      yield names.flatMap((customer, index) => {
+        const { plan = null, isOwnPlan } = namedResult("limits", itemsOf(replies[index]));
+        return isOwnPlan === 1 ? { customer, plan: replyText(plan) ?? "" } : [];
+      });
+    }
+  }
+
+  #prefixesWithPlans(): Promise<readonly string[]> {
+    return (this.#planPrefixes ??= askAll(this.#link, [["Q.PLANS", "LIST"]]).then(([reply = null]) => {
+      // Version 1.0 has no plans.
+      if (reply instanceof ReplyError && !reply.text.includes("unknown command"))
+        throw refusal("Quipu", "a read", reply);
+      return itemsOf(reply).flatMap((prefix) => replyText(prefix) ?? []);
+    }));
+  }
+
   async *#scan(
     command: readonly string[],
     prefix: string,
@@ -238,13 +284,21 @@ export class QuipuReader {
   ): Promise<{ readonly entries: readonly BoundedEntry[]; readonly others: readonly Uint8Array[] }> {
     const replies = await this.#ask(keys, [["PEXPIRETIME"], ["Q.RULE", "SHOW"]]);
     const others: Uint8Array[] = [];
+    const planPrefixes = (await this.#prefixesWithPlans()).map(encodeUtf8);
     const entries = keys.flatMap((key, index) => {
       const entry = entryOf(key, replies, index);
       const lines = itemsOf(replies[1 + keys.length + index] ?? null).map(itemsOf);
       const own = (property: string): string | null => {
         // A property without a prefix belongs to the key's own rule.
         const line = lines.find(([name = null, , prefix]) => replyText(name) === property && prefix === null);
-        return replyText(line?.[1] ?? null) ?? null;
+        if (line !== undefined) return replyText(line[1] ?? null) ?? null;
+        if (entry === undefined || !planPrefixes.some((prefix) => isEqual(key.subarray(0, prefix.length), prefix)))
+          return null;
+        // Debt takes credit below 0, and usage goes beyond a limit. An import must lift that bound for a moment.
+        const [, bound] = lines.find(([name = null]) => replyText(name) === property) ?? [];
+        const [value, limit] = [integerOf(entry.value), bound instanceof Uint8Array ? integerOf(bound) : undefined];
+        if (value === undefined || limit === undefined) return null;
+        return (property === "MIN" ? value < limit : value > limit) ? "RULE" : null;
       };
       if (entry === undefined && replies[1 + index] !== -2) others.push(key);
       return entry === undefined ? [] : [{ ...entry, min: own("MIN"), max: own("MAX") }];

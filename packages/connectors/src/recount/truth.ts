@@ -42,7 +42,7 @@ export async function truthOfFile(file: RecordFile, prefix: string, isCurrent: b
   return {
     async *rows(onPending) {
       for await (const { line, record } of readRecords(file)) {
-        if ("properties" in record) continue;
+        if (!("value" in record)) continue;
         const key = decodeUtf8(record.key);
         if (!key.startsWith(prefix))
           throw refusal(line, `${key} does not begin with --prefix ${prefix}; a file must have the whole keys`);

@@ -40,7 +40,7 @@ export interface CheckedPlans {
 }
 
 /** The size of a file in JSON. Each change of any rule writes the plans of all prefixes. */
-export const plansFileBytesMax: number = 256 * 1024;
+const plansFileBytesMax = 256 * 1024;
 
 /** An allowance keeps this many periods by default: a year of months, and the one that is being billed. */
 const keepDefault = 13;

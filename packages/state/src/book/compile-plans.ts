@@ -102,8 +102,9 @@ export function withoutPlans(present: readonly Rule[], prefix: Uint8Array): read
   const heads = headsOf(prefix, book.limits);
   return present.flatMap((rule) => {
     if (!isAt(prefix)(rule)) return heads.some((head) => beginsWith(rule.prefix, head.prefix)) ? [] : [rule];
-    const { plans: _, ...rest } = rule;
-    return Object.keys(rest).some((name) => name !== "database" && name !== "prefix") ? [rest] : [];
+    const { database, prefix: at, ...properties } = rule;
+    const others = Object.entries(properties).filter(([name]) => name !== "plans");
+    return others.length === 0 ? [] : [{ database, prefix: at, ...Object.fromEntries(others) }];
   });
 }
 

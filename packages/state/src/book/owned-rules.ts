@@ -95,7 +95,9 @@ export function refuseHarmToPlans(present: readonly Rule[], next: readonly Rule[
     const [before, after] = [near(present), near(next)];
     for (const head of headsOf(prefix, plans.limits)) {
       const [old, rule] = [before.find(isAt(head.prefix)), after.find(isAt(head.prefix))];
-      const changed = owned.find((each) => !isSame(each, old, rule));
+      // An export has the rule for the refusals of a limit that is enforced by now, and its plans do not bring that rule.
+      const isUnused = head.part === "refused" && old === undefined;
+      const changed = isUnused ? undefined : owned.find((each) => !isSame(each, old, rule));
       const longer = after.find((each) => isWithin(each, head) && misfitOf(each, head) !== undefined);
       const [word, at] = changed ? [ownedWords[changed], head] : [longer && misfitOf(longer, head), longer];
       if (at === undefined) continue;

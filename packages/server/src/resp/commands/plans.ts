@@ -1,7 +1,6 @@
 /** `Q.PLANS` manages the plans of a prefix, and `Q.USAGE` reads their invoices (docs/reference/plans.md). */
-import { messageOf, resultItems } from "@quipu/core";
+import { hasCode, messageOf, QuipuError, resultItems } from "@quipu/core";
 import { decodeUtf8, encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { plansFileBytesMax } from "@quipu/state";
 import { type CommandArguments, isWord, keywordAt, Refusal, requireOptionValue, syntaxError } from "@quipu/state/redis";
 import { applyPlans, deletePlans, listPlans, readPlans } from "../../plans/apply-plans.ts";
 import { topRefused, usagePage, type UsagePort } from "../../plans/usage.ts";
@@ -9,8 +8,6 @@ import { commandRows, container, inTurn } from "../base/command-rows.ts";
 import type { CommandAction, CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { handlerOf, replyAfter } from "../base/deferred-reply.ts";
 
-/** Leaves room for white space, and ends the parsing of a longer text before it can keep others waiting. */
-const jsonBytesMax = 4 * plansFileBytesMax;
 /** Longer than any prefix, name or time. */
 const wordBytesMax = 256;
 
@@ -42,7 +39,6 @@ function optionsFrom<const Name extends string>(
 
 function fileAt(args: CommandArguments): unknown {
   const json = args[2] as Uint8Array;
-  if (json.length > jsonBytesMax) throw new Refusal(`ERR the plans are longer than ${jsonBytesMax} bytes`);
   try {
     return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(json));
   } catch (error) {
@@ -77,7 +73,10 @@ const replying = (
   start: (connection: RespConnection, args: CommandArguments, database: number) => Promise<Item>,
 ): CommandAction =>
   inTurn((connection, args) => {
-    const work = start(connection, args, connection.client.database);
+    const work = start(connection, args, connection.client.database).catch((error: unknown) => {
+      // The reply for NOT_FOUND is that of Redis, which speaks of a key.
+      throw hasCode(error, "NOT_FOUND") ? new QuipuError("INVALID_ARGUMENT", error.message) : error;
+    });
     replyAfter(
       connection,
       work.then((item) => (reply) => write(reply, item)),
