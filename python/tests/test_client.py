@@ -186,6 +186,22 @@ class Calls(unittest.TestCase):
             self.assertEqual(admin.revoke(key, "now"), Revoked(True, 30, 100, 50, 30, 20, 0, 0))
         self.assertEqual(admin.revoke(key, "now", chargeback=True), Revoked(True, -20, 100, 80, 0, 20, 0, 20))
 
+    def test_rates_and_windows_from_first_use(self) -> None:
+        admin.set_rule("t:rate:", rate="1/day")
+        admin.set_key_rule("t:rate:a", rate="2/day")
+        admin.set_rule("t:chat:", max=2, every="12h", from_first_use=True)
+        for key in ("t:rate:a", "t:chat:a"):
+            admin.add(key, 2)
+            with self.assertRaises(OutOfBounds) as caught:
+                admin.add(key, 1)
+            end = caught.exception.window_end
+            assert end is not None
+            self.assertAlmostEqual(end.timestamp() - time.time(), 12 * 3600, delta=60)
+            self.assertFalse(caught.exception.never_fits)
+        with self.assertRaises(OutOfBounds) as caught:
+            admin.add("t:rate:a", 3)
+        self.assertTrue(caught.exception.never_fits)
+
     def test_the_books_of_a_customer(self) -> None:
         key = "t:use:{books}"
         admin.set_period(key, "quarter", zone=ZoneInfo("Asia/Tokyo"), anchor=datetime.fromisoformat("2027-01-17T06:30"))

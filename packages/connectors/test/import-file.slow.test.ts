@@ -72,6 +72,18 @@ async function fill(client: Client): Promise<void> {
   }
 }
 
+test("rates and windows from first use come with their counters, which go on draining", async () => {
+  const [from, to] = [await openQuipu(), await openQuipu()];
+  await from.client.setRule("calls:", { rate: "2/day" });
+  await from.client.setRule("chat:", { every: "5h", from: "first-use" });
+  await from.client.counter("calls:vip").setRule({ rate: "9/day" });
+  await from.client.counter("calls:vip").add(9);
+  await load(to, fileWith(await textOf(from.reader, "jsonl"), "rates.jsonl"), "jsonl");
+  expect(await to.client.rules()).toEqual(await from.client.rules());
+  expect(await to.client.counter("calls:vip").rule()).toEqual({ key: "calls:vip", rate: "9/day" });
+  expect(Math.round(Number(await to.client.run(["TTL", "calls:vip"])) / 3_600)).toBe(24);
+});
+
 describe.each(["jsonl", "csv"] as const)("%s", (format) => {
   test.each(["one shard", "five shards"])(
     "%s: a file that was exported is read back exactly, twice",

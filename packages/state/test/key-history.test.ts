@@ -19,7 +19,7 @@ import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from ".
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { grant, growth, hold, partOf, settleWith, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
-import { rateCommand, rateSchedule } from "./support/rate-operations.ts";
+import { adopting, rateCommand, rateSchedule } from "./support/rate-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
 
@@ -91,6 +91,19 @@ test.each([
   );
   // Otherwise the test would say nothing about commands that are left out.
   if (isFullEffort()) expect(parts / all).toBeGreaterThan(leastPart);
+});
+
+test("what has drained is a change of its own", () => {
+  const [feed, changes] = [new Feed(), [] as KeyChange[]];
+  const history = historyOf("b", true, changes);
+  history.finishLoad();
+  const rules = { rate: { amount: 1, intervalMs: 10 }, maximum: 9 };
+  for (const [at, commands] of [[adopting(1, [rules, {}]), add("b", 5)], [add("b", 1)], [], []].entries()) {
+    const { position, record } = logged(feed, commands, 1_000_000 + 20 * at);
+    history.apply(position, record);
+  }
+  const lines = changes.map(({ cause, after }) => `${cause.type} ${shown(after)}`);
+  expect(lines).toEqual(["add 5", "drain 3", "add 4", "drain 2", "end null"]);
 });
 
 test("a script that was loaded before is known", () => {

@@ -1,5 +1,6 @@
 /** Counters that drain at a rate, and windows that begin at first use. */
 import { type Int64, int64Max, int64Saturate } from "@quipu/core";
+import { fieldName } from "@quipu/tables/common/field-name";
 import { drainedIn, type Rate } from "@quipu/tables/rules/rate";
 import type { RuleProperties } from "@quipu/tables/rules/rule";
 import fc from "fast-check";
@@ -201,6 +202,15 @@ describe("a window from first use", () => {
     bench.tick(100);
     bench.run(add("r", 1));
     expect(windowsOf(bench, "r").toSorted()).toEqual(["1234-6234 10 final", "6334-11334 1 open"]);
+  });
+
+  test("of a hash does not begin again with a new field", () => {
+    const bench = withRule({ window: firstUse(5_000) });
+    for (const field of ["a", "b"]) {
+      bench.run({ type: "add", ...fieldName(0, bytes("r"), bytes(field)), delta: 1 });
+      bench.tick(2_500);
+    }
+    expect(bench.read({ type: "exists", database: 0, keys: [bytes("r")] })).toBe("0");
   });
 
   test("takes the settlement of a hold that it has admitted, after its end", () => {

@@ -436,14 +436,24 @@ function compareButVersions(what: unknown, expected: Expected, actual: OutcomeVa
   if (wanted !== seen) compare(what, expected, actual);
 }
 
-test("replies and reads are the model's, whenever a node gives older counters their windows", () => {
-  const rule = fc.record({
+const paces = fc.constantFrom<Partial<Rule>[]>(
+  { rate: { amount: 1, intervalMs: 9 }, maximum: null, window: null, onlyUp: false },
+  { rate: null, window: { ...every(20), fromFirstUse: true }, onlyUp: false },
+  { rate: null },
+);
+
+test.each([
+  ["their windows", fc.constant({})],
+  ["their rates, and windows from first use", paces],
+])("replies and reads are the model's, whenever a node gives older counters %s", (_, pace) => {
+  const plain = fc.record({
     database: fc.constant(0),
     prefix: fc.constantFrom("", "a", "{a}").map(bytes),
     // Some of them end together.
     window: fc.option(fc.constantFrom(7, 10, 20, 40, 900).map(every), { nil: null, freq: 5 }),
     onlyUp: fc.integer({ max: 3, min: 0 }).map((drawn) => drawn === 0),
   });
+  const rule = fc.tuple(plain, pace).map(([drawn, more]) => ({ ...drawn, ...more }));
   const list: fc.Arbitrary<RuleList> = fc.record({
     version: fc.integer({ min: 1, max: 20 }),
     rules: fc.uniqueArray(rule, { selector: ({ prefix }) => prefix.join(), maxLength: 3 }),

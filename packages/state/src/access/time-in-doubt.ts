@@ -36,7 +36,7 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
   const { database, key } = name;
   if (database === systemDatabase) return false;
   if (database >= firstFieldDatabase && isKeyInDoubt(state, hashNameOf(name))) return true;
-  if (counters.rules.hasWindows && counters.rules.find(database, key).rate !== null) return true;
+  if (counters.rules.hasRates && counters.rules.find(database, key).rate !== null) return true;
   const id = counters.lookup(database, key, 0, key.length);
   if (id >= 0 && counters.isPresent(id)) {
     if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;

@@ -32,9 +32,11 @@ export function createCounter(
   const { counters } = state;
   const id = counters.create(database, bytes, start, end, found);
   if (!counters.rules.hasWindows) return id;
-  // Fields do not expire; their hash does. An existing hash is already in the current window.
+  // Fields do not expire; their hash does. An existing hash is already in the current window, and one that has begun
+  // at first use must not begin again.
   const hash = counters.fields.ownerOf(id);
   const expiring = hash < 0 ? id : hash;
+  if (hash >= 0 && counters.expiresAt(hash) >= 0 && counters.ruleOf(hash).window?.fromFirstUse === true) return id;
   const expiresAtMs = expiryOfNew(state, expiring, -1);
   if (expiresAtMs >= 0) counters.setExpiry(expiring, expiresAtMs);
   else counters.rates.start(id);

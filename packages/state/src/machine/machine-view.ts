@@ -432,7 +432,7 @@ export abstract class MachineView {
     retained.isReading = true;
     state.budget.begin(this.stepsOfReads());
     state.context.unloggedRead = ++this.#reads;
-    if (state.counters.rules.hasWindows) state.context.readTimeMs = this.presentMs;
+    if (state.counters.rules.hasRates) state.context.readTimeMs = this.presentMs;
     const { doubtedMs } = state.context;
     state.doubt(this.#doubtedMs());
     try {

@@ -80,7 +80,7 @@ function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collect
   const id =
     collection === undefined ? counters.ensure(target.database, target.key) : putMoved(state, target, collection);
   if (collection === undefined) counters.write(id, value, lsn, index);
-  if (counters.rules.hasWindows) counters.rates.start(id);
+  if (counters.rules.hasRates) counters.rates.start(id);
   if (counters.rates.drains(id)) counters.rates.alignEnd(id, expiresAtMs);
   else counters.setExpiry(id, expiryOfNew(state, id, expiresAtMs));
 }
