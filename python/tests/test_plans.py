@@ -31,6 +31,7 @@ from quipudb import (
     UnbookedError,
 )
 from quipudb._decision import read_decision
+from quipudb._meter import Meter
 from quipudb._plan_results import CSV_END, CSV_HEADER, csv_line, read_usage
 from test_client import ADDRESS, LOST, NOPERM, REFUSED, SILENT, Fault, Proxy, instead
 
@@ -337,6 +338,20 @@ class Passes(unittest.TestCase):
             assert isinstance(entry.stop_reason, Decision)
             self.assertEqual([each.name for each in entry.stop_reason.refused_by], ["monthly"])
         self.assertEqual(booked(name), (1000, 130, 0))
+
+    def test_it_learns_early_that_nothing_is_left(self) -> None:
+        def refusal(left: int) -> Decision:
+            return read_decision(["PAY", "a", 1, None, ["monthly", 1000, left, None, None, 0, "PAY", 1]])[0]
+
+        meter = Meter(100)
+        meter.used = meter.booked = 80
+        meter.note_growth(meter.wanted(), refusal(60))
+        meter.note_growth(meter.wanted(), Decision("ALLOWED"))
+        self.assertEqual((meter.estimate, meter.is_urgent), (160, True))
+        meter.note_growth(meter.wanted(), refusal(0))
+        self.assertEqual((meter.is_urgent, meter.is_spent), (False, False))
+        meter.used = 160
+        self.assertTrue(meter.is_spent)
 
     def test_a_rate_never_stops_it(self) -> None:
         name = new_customer("paced")

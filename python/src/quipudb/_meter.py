@@ -44,6 +44,9 @@ class Meter:
     def note_growth(self, asked: int, decision: Decision) -> None:
         if decision.allowed:
             self.estimate, self._last_step = asked, asked - self.booked
+            if self._offer is not None:
+                # It has the rest, and stays low: so it learns that no more will come before it has used that up.
+                self._last_step *= 4
             self._offer = self.refusal = None
             return
         room = min((limit.remaining or 0 for limit in decision.refused_by), default=0)
