@@ -3,7 +3,18 @@ import path from "node:path";
 import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { PassThrough } from "node:stream";
 import { BackupFiles, RestoreChoice } from "@quipu/backup";
-import { type Command, CounterMachine, featureLevelMax, fieldName, recoveryWriter, systemDatabase } from "@quipu/state";
+import {
+  bytesOf,
+  type Command,
+  CounterMachine,
+  featureLevelMax,
+  fieldName,
+  itemsOf,
+  numberOf,
+  recoveryWriter,
+  systemDatabase,
+  withPlans,
+} from "@quipu/state";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { loadMachine } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -393,4 +404,27 @@ test("users can log in after a restore only if the operator says so", async () =
   expect([await ask("\nKeep\n", true), await ask("disable\n", true)]).toMatchObject([[], [{ type: "set" }]]);
   expect(usersIn(await restoredMachine(from, { users: "keep" }))).toMatchObject([user]);
   expect(usersIn(await restoredMachine(from, { users: "disable" }))).toMatchObject([{ ...user, tokenHashes: [] }]);
+});
+
+test("plans, the plan of a customer and its usage are restored as they were at the moment", async () => {
+  const from = path.join(root, "plans");
+  const cluster = new WrittenCluster(from);
+  const withMax = (max: number) => ({ plans: { pro: { total: { meter: "tokens", max } } } });
+  const rules = withPlans([], 0, withMax(100));
+  const name = { database: 0, key: Buffer.from("api:{acme}") };
+  cluster.apply(0, { type: "adoptRules", database: null, list: { version: 1, rules } });
+  cluster.apply(1, { type: "setPlan", ...name, plan: Buffer.from("pro") });
+  await cluster.backUp();
+  await cluster.archive(10, add("api:total:{acme}", 30));
+  const raised = withPlans(rules, 0, withMax(500));
+  await cluster.archive(20, { type: "adoptRules", database: null, list: { version: 2, rules: raised } });
+  for (const [second, size] of [
+    [15, 100],
+    [20, 500],
+  ] as const) {
+    const machine = await restoredMachine(from, { at: secondMs(second) });
+    const [plan, isOwnPlan, limit] = itemsOf(machine.read({ type: "limits", ...name, attributes: [] }));
+    expect(Buffer.from(bytesOf(plan)).toString()).toBe("pro");
+    expect([isOwnPlan, ...itemsOf(limit).slice(1, 3)].map(numberOf)).toEqual([1, size, size - 30]);
+  }
 });

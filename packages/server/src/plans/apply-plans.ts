@@ -1,4 +1,4 @@
-/** Applies, reads and deletes the plans of a prefix (docs/design/plans.md). The caller checks the user's rights. */
+/** Applies, reads and deletes the plans of a prefix (docs/reference/plans.md#change-plans). The caller checks the user's rights. */
 import { type PlanChanges, type PlansFile, QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import {
