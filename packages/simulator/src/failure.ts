@@ -60,6 +60,10 @@ export type CheckName =
   | "number-repeated"
   /** A final window has changed, or the parts of a grant do not add up. */
   | "books"
+  /** Admissions have together taken more than a limit of their plan, or a shared one, allows. */
+  | "plan-limit"
+  /** A shared limit has counted something else than its customers. */
+  | "shared-limit"
   /** A sick node holds up the others, although they can do without it. */
   | "sick-minority"
   | "false-status"

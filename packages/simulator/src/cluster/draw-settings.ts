@@ -18,6 +18,7 @@ const refusalSeed = 0xc105ed;
 const mergeSeed = 0x3e26e;
 const budgetSeed = 0xb0d6e7;
 const bookSeed = 0xb00c5;
+const passSeed = 0x9a55;
 const setSeed = 0x5e75;
 const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
@@ -77,6 +78,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
         ? ["budgets"]
         : [],
       new SeededRandom((seed ^ bookSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas") ? ["books"] : [],
+      new SeededRandom((seed ^ passSeed) >>> 0).chance(1, 2) && others.workloads.length > 0 ? ["passes"] : [],
       new SeededRandom((seed ^ setSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["sets"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,

@@ -273,6 +273,14 @@ const budgets: CounterTraps = {
   "grant-id-forgotten": ["applied-too-often", budgeted],
 };
 
+const passing: Favours = { ...splits, workloads: ["passes"], shards: 3, goes: 30 };
+
+const passes: CounterTraps = {
+  "admission-ignores-estimates": ["plan-limit", passing],
+  "report-books-total-again": ["applied-too-often", passing],
+  "lost-follow-not-recovered": ["shared-limit", { ...passing, kills: 1_000 }],
+};
+
 const users: CounterTraps = {
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
 };
@@ -347,6 +355,7 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),
+  ...casesOf(passes, (counters) => ({ counters }), "plans: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "budgets", "books", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "budgets", "books", "passes", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -78,6 +78,8 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+/** Plans need the upgrade to be finished, which often comes after the clients' last turn. */
+const hasPasses = (swarm: ClusterSwarm): boolean => runs("passes")(swarm) && !swarm.upgrades;
 const keepsDatastore = ({ isInDatastore, losesBatches }: ClusterSwarm): boolean => isInDatastore && !losesBatches;
 const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
 const hasFullNode = (swarm: ClusterSwarm): boolean => swarm.minorityStaysFull && !swarm.losesBatches;
@@ -180,6 +182,19 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "held grant revoked": runs("books"),
   "grant charged back": runs("books"),
   "hold streamed over shards": (swarm) => runs("books")(swarm) && hasShards(swarm),
+  "pass admitted": hasPasses,
+  "pass grown": hasPasses,
+  "pass canceled": hasPasses,
+  "lapsed pass reported": hasPasses,
+  "usage reported without an admission": hasPasses,
+  "refused by a plan": hasPasses,
+  "refused by a shared limit": hasPasses,
+  "limit shared over shards": (swarm) => hasPasses(swarm) && hasShards(swarm),
+  "credit paid beyond an allowance": hasPasses,
+  "debt booked": hasPasses,
+  "final period read": hasPasses,
+  "customer changed its plan": hasPasses,
+  "plans changed under passes": hasPasses,
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),

@@ -232,6 +232,7 @@ export type WorkloadName =
   | "budgets"
   /** Needs "quotas" too. */
   | "books"
+  | "passes"
   | "registers"
   | "tallies"
   | "locks"

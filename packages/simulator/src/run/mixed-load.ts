@@ -16,6 +16,7 @@ import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
 import { CollectionWorkload } from "../workloads/collections.ts";
 import { ChannelWorkload } from "../workloads/channels.ts";
 import { LockWorkload } from "../workloads/locks.ts";
+import { PassWorkload } from "../workloads/passes.ts";
 import { PipelineWorkload } from "../workloads/pipelines.ts";
 import { QuotaWorkload } from "../workloads/quotas.ts";
 import { RegisterWorkload } from "../workloads/registers.ts";
@@ -62,6 +63,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
     ),
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),
+  passes: (options, load) => new PassWorkload(options, load),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
@@ -122,8 +124,9 @@ export class MixedLoad implements Load {
       this.#run("opening", async () => {
         await workload.open?.();
         this.#open.push(workload);
-        // It opens late, when faults leave the clients few turns.
-        if (workload instanceof BookWorkload && !this.#isOver()) await workload.step();
+        // These open late, when faults leave the clients few turns.
+        const isLate = workload instanceof BookWorkload || workload instanceof PassWorkload;
+        if (isLate && !this.#isOver()) await workload.step();
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);
       if (workload instanceof ChannelWorkload)

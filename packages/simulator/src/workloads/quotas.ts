@@ -10,6 +10,7 @@ import type { Rule } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { invoiceRule, Invoices } from "./invoices.ts";
+import { planPrefixes } from "./plan-accounts.ts";
 import { Tally } from "./tallies.ts";
 import {
   type AskCopy,
@@ -70,7 +71,9 @@ export class QuotaWorkload implements MixedWorkload {
   async #raise(): Promise<void> {
     const maximum = ++this.#sentMaximum;
     // An attempt that the operator has given up may still be running, and must not lower the maximum later.
-    const refusal = await this.#change((rules) => (maximumOf(rules) >= maximum ? rules : this.#rulesWith(maximum)));
+    const refusal = await this.#change((rules) =>
+      maximumOf(rules) >= maximum ? rules : this.#rulesWith(rules, maximum),
+    );
     check(refusal === undefined, "reply-differs", () => `a maximum of ${maximum} was refused: ${refusal?.message}`);
     this.#adoptedMaximum = maximum;
     this.#options.effects.count("rules changed");
@@ -80,13 +83,14 @@ export class QuotaWorkload implements MixedWorkload {
   async #lower(): Promise<void> {
     const value = Math.max(...this.#quotas.map(({ acknowledged }) => acknowledged));
     if (value === 0) return await this.#add();
-    const refusal = await this.#change(() => this.#rulesWith(value - 1));
+    const refusal = await this.#change((rules) => this.#rulesWith(rules, value - 1));
     check(refusal !== undefined, "bounds", () => `a maximum of ${value - 1} was accepted, but a quota is at ${value}`);
     this.#options.effects.count("rule refused for a counter");
   }
 
-  #rulesWith(maximum: number): readonly Rule[] {
-    return [{ database: 0, prefix: bytesOf(prefix), maximum }, invoiceRule, ...this.#otherRules(maximum)];
+  #rulesWith(present: readonly Rule[], maximum: number): readonly Rule[] {
+    const ofPlans = present.filter((rule) => planPrefixes.some((each) => decodeUtf8(rule.prefix)?.startsWith(each)));
+    return [{ database: 0, prefix: bytesOf(prefix), maximum }, invoiceRule, ...this.#otherRules(maximum), ...ofPlans];
   }
 
   /** Tries a change at one node after another, until it is complete. Returns the error if counters would break it. */

@@ -59,8 +59,9 @@ const passHead = define("passHead", keyFields).reads({
   level: version2Level,
   on: "anything",
   keys: oneKey,
-  evaluate({ holds, logTimeMs }, { database, key }) {
-    const found = planHoldOf(key) === "pass" ? holds.lookUp(database, key) : undefined;
+  evaluate({ holds, logTimeMs, failpoint }, { database, key }) {
+    const isFindable = planHoldOf(key) === "pass" && failpoint !== "lost-follow-not-recovered";
+    const found = isFindable ? holds.lookUp(database, key) : undefined;
     const pass = found?.state === holdOpen ? found.content().pass : found?.receipt;
     const endMs = found?.state === holdOpen ? holds.dueAtMs(found.id) : 0;
     return array([integer(logTimeMs), pass === undefined ? nil : bytes(pass.slice()), integer(endMs)]);

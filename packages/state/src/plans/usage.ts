@@ -35,7 +35,8 @@ export function bookAdmission(
 /** Books the increase from the totals of a pass to `meters`. */
 export function bookReport(account: Account, gauge: Gauge, pass: Pass, meters: readonly PassMeter[]): void {
   const { counter, beyond, own } = gauge;
-  const { first, used: before } = meterOf(gauge, pass.meters);
+  const { first, used: booked } = meterOf(gauge, pass.meters);
+  const before = account.state.failpoint === "report-books-total-again" ? 0 : booked;
   const { used } = meterOf(gauge, meters);
   if (used <= before) return;
   const estimated = Math.min(used - before, Number(own?.delta ?? 0));

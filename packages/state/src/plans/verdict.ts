@@ -34,7 +34,8 @@ export function judge(account: Account, gauge: Gauge, amount: number | undefined
   const { size } = gauge.terms;
   const { id, value, endMs } = gauge.counter;
   const needed = amount ?? 0;
-  const held = amount === undefined ? 0 : gauge.counter.held;
+  const isBlind = account.state.failpoint === "admission-ignores-estimates" && gauge.limit.kind === "quota";
+  const held = amount === undefined || isBlind ? 0 : gauge.counter.held;
   if (size === null || amount === 0 || value + held + needed <= size) return;
   if (needed > size) return refuse(gauge, "NEVER");
   const untilEndMs = endMs > 0 ? endMs - account.nowMs : Infinity;

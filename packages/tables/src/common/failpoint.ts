@@ -6,6 +6,12 @@ export type CounterFailpoint =
   /** Settling an expired hold does not check that its amounts still fit. */
   | "late-settle-without-room"
   | "grant-id-forgotten"
+  /** An admission is judged as if no other pass held an estimate. */
+  | "admission-ignores-estimates"
+  /** A report books its whole total, and not only the increase. */
+  | "report-books-total-again"
+  /** An overdue ticket or part of a shared limit is told that its pass does not exist. */
+  | "lost-follow-not-recovered"
   | "snapshot-without-holds"
   | "lock-with-two-owners"
   /** Additions ignore the reservations of transactions over shards. */
