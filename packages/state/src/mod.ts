@@ -218,3 +218,4 @@ export { type CheckedPlans, checkPlans, prefixOfPlans } from "./book/check-plans
 export { bookAt, compilePlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
 export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";
 export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";
+export { compareFirst, joinListedHolds } from "./holds/listed-holds.ts";

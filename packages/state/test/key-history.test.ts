@@ -5,13 +5,16 @@
 import fc from "fast-check";
 import { ByteWriter, type Lsn, lsn } from "@quipu/core";
 import { isFullEffort } from "@quipu/processes/testing";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { eachEntry, writeEntry } from "@quipu/tables/common/store-entry";
 import { expect, test } from "vitest";
 import { versionAt } from "../src/access/version.ts";
+import { withPlans } from "../src/book/compile-plans.ts";
 import { type KeyChange, KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { notedKeysMax } from "../src/operations/databases.ts";
 import type { Operation } from "../src/operations/operations.ts";
+import { decideShared } from "../src/plans/shared-steps.ts";
 import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { scriptOf } from "../src/testing/scripts.ts";
@@ -410,4 +413,39 @@ test("each addition of a transaction is a change, also if they cancel out, but n
     history.apply(position, record);
   }
   expect(changes.map(({ after }) => after)).toEqual([5, 2, 5, 2, 5]);
+});
+
+test("the counters of plans have a history, with the pass of each change", () => {
+  const feed = new Feed();
+  const log: Logged[] = [];
+  const apply = (command: Command): OutcomeValue => {
+    const { record } = buildRecord([command], { number: ++feed.number, stampMs: 1_000 + feed.number });
+    const [outcome] = feed.applyBuilt(record);
+    log.push({ position: feed.position, record });
+    return outcome as OutcomeValue;
+  };
+  const limit = { meter: "tokens", max: 100 };
+  const rules = withPlans([], 0, { default: "free", plans: { free: { used: limit } }, shared: { all: limit } });
+  apply({ type: "adoptRules", database: null, list: { version: 1, rules } });
+  const tokens = { name: bytesOf("tokens"), known: null, estimate: null, used: null };
+  const pass = { database: 0, key: bytesOf("api:{acme}"), id: bytesOf("job"), attributes: [], bornAtMs: null };
+  for (const decision of [
+    { type: "admit", ...pass, lifetimeMs: 5_000, meters: [{ ...tokens, known: 1, estimate: 10 }] },
+    { type: "report", ...pass, lifetimeMs: 5_000, step: "finish", meters: [{ ...tokens, used: 7 }] },
+  ] as const) {
+    const work = decideShared(decision, { uniqueId: () => bytesOf("ticket"), untilMs: () => 9_000 });
+    for (let next = work.next(); next.done !== true;) next = work.next(apply(next.value));
+  }
+  const told = (key: string): string[] => {
+    const changes: KeyChange[] = [];
+    const history = historyOf(key, false, changes);
+    history.finishLoad();
+    for (const { position, record } of log) history.apply(position, record);
+    expect(history.isTied).toBe(false);
+    return changes.map(
+      ({ cause, after }) => `${cause.type} ${cause.holds.map(({ id }) => textOf(id)).join()}: ${shown(after)}`,
+    );
+  };
+  expect(told("api:used:{acme}")).toEqual(["admit api:{acme}:job: 1", "report api:{acme}:job: 8"]);
+  expect(told("api:all:{:shared}")).toEqual(["book api:{acme}:job: 1", "book api:{acme}:job: 8"]);
 });

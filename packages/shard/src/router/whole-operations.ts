@@ -4,8 +4,10 @@
  */
 import { keySlot, type ShardMap, slotCount, type SlotRange, type SlotSet } from "@quipu/routing";
 import {
+  compareFirst,
   type DatabaseOperation,
   itemsOf,
+  joinListedHolds,
   numberOf,
   type Operation,
   type OutcomeValue,
@@ -94,7 +96,7 @@ export function spread(
         case "keys":
           return joined(outcomes);
         case "holdsList":
-          return oldestOf(outcomes, operation.count);
+          return joinListedHolds(outcomes.flatMap(itemsOf), operation.count);
         case "locksList":
           return byName(outcomes, operation.count);
         case "listRules":
@@ -174,57 +176,12 @@ function joined(outcomes: readonly OutcomeValue[]): OutcomeValue {
 }
 
 /**
- * Merges holds, given as [id, owner, opened at, ends at, counter, amount, …]: the oldest first, then by id. A hold with
- * counters in several slots comes in parts with the same id. Their times can differ a little, because each shard has
- * its own log time.
- */
-function oldestOf(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
-  const all = joined(outcomes);
-  if (all.type !== "array") return all;
-  const holds = new Map<string, readonly OutcomeValue[]>();
-  for (const hold of all.items.map(itemsOf)) {
-    const id = hold[0]?.type === "bytes" ? Buffer.from(hold[0].value).toString("latin1") : "";
-    const known = holds.get(id);
-    holds.set(id, known === undefined ? hold : together(known, hold));
-  }
-  const openedAtMs = (hold: readonly OutcomeValue[]): number => numberOf(hold[2]);
-  const sorted = [...holds.values()].sort(
-    (left, right) => openedAtMs(left) - openedAtMs(right) || compareFirst(left, right),
-  );
-  return { type: "array", items: sorted.slice(0, count).map(withCountersInOrder) };
-}
-
-/**
  * Merges the holders and waiters of locks, given as [name, token, …], by name. The list of each shard is sorted
  * already.
  */
 function byName(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
   const items = outcomes.flatMap(itemsOf).sort((left, right) => compareFirst(itemsOf(left), itemsOf(right)));
   return { type: "array", items: items.slice(0, count) };
-}
-
-/** Compares lists that begin with a name. */
-function compareFirst([left]: readonly OutcomeValue[], [right]: readonly OutcomeValue[]): number {
-  return left?.type === "bytes" && right?.type === "bytes" ? Buffer.compare(left.value, right.value) : 0;
-}
-
-function together(left: readonly OutcomeValue[], right: readonly OutcomeValue[]): readonly OutcomeValue[] {
-  const [id, owner, openedAtMs, expiresAtMs, ...amounts] = left as [
-    OutcomeValue,
-    OutcomeValue,
-    OutcomeValue,
-    OutcomeValue,
-  ];
-  const opened = Math.min(numberOf(openedAtMs), numberOf(right[2]));
-  const ends = Math.max(numberOf(expiresAtMs), numberOf(right[3]));
-  const times = [opened, ends].map((value) => ({ type: "integer", value }) as const);
-  return [id, owner, ...times, ...amounts, ...right.slice(4)];
-}
-
-function withCountersInOrder(hold: readonly OutcomeValue[]): OutcomeValue {
-  const amounts: (readonly OutcomeValue[])[] = [];
-  for (let at = 4; at < hold.length; at += 2) amounts.push(hold.slice(at, at + 2));
-  return { type: "array", items: [...hold.slice(0, 4), ...amounts.sort(compareFirst).flat()] };
 }
 
 /**

@@ -16,6 +16,7 @@ import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-lay
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
 import { holdOpen, holdSettled, type HoldState, type PastWindow } from "@quipu/tables/holds/hold";
+import { planHoldName } from "@quipu/tables/holds/pass";
 import type { State } from "@quipu/tables/state";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
@@ -778,12 +779,24 @@ function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCaus
     return { type: found.type, ...nobody, grant: found.id.slice() };
   // A batch may have several jobs on one counter.
   const alike = operations.filter((each) => each === found || (each.type === found.type && doesName(each, name)));
-  const type = found.type === "settle" && found.step === "grow" ? "grow" : found.type;
+  const type = found.type === "settle" && found.step === "grow" ? "grow" : (typesOfSteps[found.type] ?? found.type);
   return { type, ...nobody, holds: alike.flatMap(holdOf) };
 }
 
+/** Clients don't know the steps of a decision on the shared limits. */
+const typesOfSteps: Readonly<Partial<Record<Operation["type"], ChangeCause["type"]>>> = {
+  takeTicket: "hold",
+  followPass: "book",
+};
+
 function holdOf(operation: Operation): readonly HoldName[] {
   switch (operation.type) {
+    case "admit":
+    case "report":
+      return operation.id === null ? [] : [{ id: planHoldName("pass", operation.key, operation.id), owner: null }];
+    case "takeTicket":
+    case "followPass":
+      return [{ id: operation.pass.slice(), owner: null }];
     case "hold":
       return [{ id: operation.key.slice(), owner: operation.owner?.slice() ?? null }];
     case "settle":

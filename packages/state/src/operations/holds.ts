@@ -31,6 +31,7 @@ import {
 } from "@quipu/tables/holds/hold";
 import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
 import type { HoldStore } from "@quipu/tables/holds/hold-store";
+import { planHoldOf } from "@quipu/tables/holds/pass";
 import type { State } from "@quipu/tables/state";
 import { isHoldInDoubt } from "../access/time-in-doubt.ts";
 import { FirstOf } from "../common/first-of.ts";
@@ -43,6 +44,7 @@ import {
   settleFields,
   writableFields,
 } from "../holds/commands.ts";
+import { joinListedHolds } from "../holds/listed-holds.ts";
 import {
   endedHold,
   findHold,
@@ -360,7 +362,9 @@ const holdsList = define("holdsList", {
     const items: OutcomeValue[] = [];
     const { counter } = operation;
     let bytesLeft = bytesMax;
+    let hasSharedPart = false;
     for (const id of oldest(state, operation, nowMs())) {
+      hasSharedPart ||= state.holds.isPart(id) && planHoldOf(state.holds.briefName(id)) !== undefined;
       const item = describeHold(state, id, (key) => counter === null || compareBytes(key, counter) === 0);
       const size = outcomeBytes(item);
       state.budget.spend(size >> 2);
@@ -368,7 +372,8 @@ const holdsList = define("holdsList", {
       if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
       items.push(item);
     }
-    return array(items);
+    // Shared limits have parts on a single shard too, where no router would join them.
+    return hasSharedPart ? joinListedHolds(items, operation.count) : array(items);
   },
 });
 

@@ -33,9 +33,15 @@ const attemptsMax = 3;
 /** Later than the time of any ticket: the operation has its outcome, so nothing else will use the ticket. */
 const decidedAtMs = Number.MAX_SAFE_INTEGER;
 
+const sharedTagBytes = textOutcome(sharedTag).value;
+
 /** Returns the name of the shared limits of a customer, which routes their operations. */
 export function sharedNameOf(customer: Uint8Array): Uint8Array {
-  return Uint8Array.of(...prefixOfCustomer(customer), ...textOutcome(sharedTag).value);
+  const prefix = prefixOfCustomer(customer);
+  const name = new Uint8Array(prefix.length + sharedTagBytes.length);
+  name.set(prefix);
+  name.set(sharedTagBytes, prefix.length);
+  return name;
 }
 
 /**

@@ -7,9 +7,9 @@ import { bytesOrNull, keyFields } from "@quipu/tables/common/codec-fields";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import { array, failure, integer, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import { ownerPrefix } from "@quipu/tables/common/owners";
-import { type HeldAmount, idOfPart } from "@quipu/tables/holds/hold";
+import type { HeldAmount } from "@quipu/tables/holds/hold";
 import { endAt } from "@quipu/tables/holds/hold-ends";
-import { attributesCodec, decodePass, type Pass, planHoldName, planHoldOf } from "@quipu/tables/holds/pass";
+import { attributesCodec, decodePass, partOfPass, type Pass, planHoldOf } from "@quipu/tables/holds/pass";
 import { noFingerprint } from "@quipu/tables/holds/reserve";
 import { planLimits } from "@quipu/tables/rules/plans";
 import type { State } from "@quipu/tables/state";
@@ -52,8 +52,7 @@ export type FollowPass = { readonly type: "followPass" } & codec.ValueOf<typeof 
 /** An open part asks at least this often, so that it learns the last totals while the customer's shard remembers them. */
 const askAfterMsMax = 10 * 60_000;
 
-export const partNameOf = ({ key, pass }: FollowPass | TakeTicket): Uint8Array =>
-  planHoldName("part", key, idOfPart(pass) ?? pass);
+export const partNameOf = ({ key, pass }: FollowPass | TakeTicket): Uint8Array => partOfPass(key, pass);
 
 /** Returns [decision, the numbers of unenforced limits that would refuse, 1 if only tickets may be in the way]. */
 export function takeTicket(account: Account, operation: TakeTicket): OutcomeValue {

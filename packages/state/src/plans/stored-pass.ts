@@ -92,7 +92,7 @@ export function storePass(account: Account, entry: PassEntry, gauges: readonly G
     const others = gauges.filter(({ beyond, holding }) => beyond === undefined && holding > 0);
     const amounts = [...pinned, ...others].map((gauge) => amountOf(account, gauge));
     pass = { ...given, allowances: pinned.length };
-    const openedAtMs = state.context.doubtedMs || pass.bookedAtMs;
+    const openedAtMs = state.context.doubtedMs || pass.admittedAtMs;
     const hold = {
       owner: null,
       amounts,

@@ -6,7 +6,7 @@ import { ByteReader, ByteWriter, type Codec, codec } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { planLimits, type Terms, termsFields } from "../rules/plans.ts";
 import { fromSlab } from "../storage/byte-column.ts";
-import { partMark, partName } from "./hold.ts";
+import { idOfPart, partMark, partName } from "./hold.ts";
 
 const { varint, flag } = codec;
 
@@ -114,6 +114,11 @@ export function planHoldName(kind: PlanHold, key: Uint8Array, id: Uint8Array): U
   both[key.length] = 0x3a; // :
   both.set(id, key.length + 1);
   return partName(keySlot(key), both, stamps[kind]);
+}
+
+/** Returns the name of a pass's part in the slot of `key`. It has the same id, so that Q.HOLDS counts them as one. */
+export function partOfPass(key: Uint8Array, pass: Uint8Array): Uint8Array {
+  return partName(keySlot(key), idOfPart(pass) ?? pass, stamps.part);
 }
 
 /** Returns the kind of a hold that plans use, or undefined for any other. */

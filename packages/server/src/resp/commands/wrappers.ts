@@ -34,6 +34,7 @@ import { replyWhenLocked } from "../base/lock-reply.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
 import { unknownCommandText } from "../base/refusal.ts";
+import { refuseDecision } from "./operation-words.ts";
 import { readTransaction, strictTransactionName } from "./strict-transaction.ts";
 import { isNotPlanned, takeTransaction } from "./transactions.ts";
 
@@ -221,6 +222,7 @@ function readUnfenced(
   const isPossible = entry.action.type === "state" && !(outer === "Q.FENCE" && hasFlag(entry, "no_multi"));
   if (entry.action.type !== "state" || !isPossible) throw new Refusal(`ERR ${outer} cannot run '${entry.name}'`);
   const { operation, format, show } = entry.action.plan(words, planContextOf(connection));
+  refuseDecision(operation, outer);
   // It would go to every shard, and no shard could check a lock or store the reply for all of them.
   if (isOnDatabase(operation)) throw new Refusal(`ERR ${outer} cannot run '${nameAt(words, 0)}', which takes no keys`);
   return { command: operation, format, context: show === undefined ? undefined : contextOf(show) };
