@@ -34,7 +34,7 @@ test("deciding needs the right to write the whole prefix, and changing a plan th
     const names: string[] = [];
     for (const line of [admit, finish, "Q.LIMITS api:{acme}", "Q.PLAN api:{acme} pro"]) {
       const reply = await user(line.replace("job", name));
-      if (!/^-NOPERM/.test(String(reply))) names.push(line.split(" ")[0] as string);
+      if (!String(reply).startsWith("-NOPERM")) names.push(line.split(" ")[0] as string);
     }
     return names;
   };
@@ -49,10 +49,13 @@ test("deciding needs the right to write the whole prefix, and changing a plan th
 
 test("no other command can contain a decision, and no client can decide for the shared limits", async () => {
   const session = String([await admin("Q.SESSION")].flat()[0]);
+  let batches = 0;
   for (const decision of [admit, "Q.REPORT api:{acme} job CANCEL"]) {
     const words = decision.split(" ");
     expect(await admin(`Q.ONCE key ${decision}`)).toMatch(/is not allowed in Q.ONCE; send it separately/);
-    expect(await admin(`Q.BATCH ${session} 1 1 *${words.length} ${decision}`)).toMatch(/is not allowed in a batch/);
+    expect(String(await admin(`Q.BATCH ${session} ${++batches} 1 *${words.length} ${decision}`))).toMatch(
+      /is not allowed in a batch/,
+    );
     expect(await admin(`Q.TRANSACTION *${words.length} ${decision}`)).toMatch(/is not allowed in a transaction/);
     expect(await admin(`EVAL return(redis.call(unpack(ARGV))) 1 api:{acme} ${decision}`)).toMatch(/^-ERR/);
     await admin("MULTI");

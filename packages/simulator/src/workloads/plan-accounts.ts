@@ -42,6 +42,7 @@ function planOf({ burst, perSecond, running, session, budget, included }: Sizes)
     session: { meter: "requests", max: session, every: `${sessionMs}ms`, from: "first-use" },
     calls: { meter: "requests", max: "unlimited" },
     budget: { meter: "tokens", max: budget },
+    // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
     monthly: { meter: "tokens", included, then: "credit", every: `${periodMs}ms`, keep },
     trial: { meter: "tokens", max: 5, enforce: false },
   };
