@@ -23,6 +23,9 @@ const rareEffects: readonly string[] = [
   "customer erased in steps",
   "grant waited for its start",
   "grant charged back",
+  "debt booked",
+  "final period read",
+  "plans changed under passes",
 ];
 const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */

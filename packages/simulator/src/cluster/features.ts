@@ -78,8 +78,6 @@ export function drawFeatures(
 
 const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
-/** Plans need the upgrade to be finished, which often comes after the clients' last turn. */
-const hasPasses = (swarm: ClusterSwarm): boolean => runs("passes")(swarm) && !swarm.upgrades;
 const keepsDatastore = ({ isInDatastore, losesBatches }: ClusterSwarm): boolean => isInDatastore && !losesBatches;
 const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
 const hasFullNode = (swarm: ClusterSwarm): boolean => swarm.minorityStaysFull && !swarm.losesBatches;
@@ -182,19 +180,19 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "held grant revoked": runs("books"),
   "grant charged back": runs("books"),
   "hold streamed over shards": (swarm) => runs("books")(swarm) && hasShards(swarm),
-  "pass admitted": hasPasses,
-  "pass grown": hasPasses,
-  "pass canceled": hasPasses,
-  "lapsed pass reported": hasPasses,
-  "usage reported without an admission": hasPasses,
-  "refused by a plan": hasPasses,
-  "refused by a shared limit": hasPasses,
-  "limit shared over shards": (swarm) => hasPasses(swarm) && hasShards(swarm),
-  "credit paid beyond an allowance": hasPasses,
-  "debt booked": hasPasses,
-  "final period read": hasPasses,
-  "customer changed its plan": hasPasses,
-  "plans changed under passes": hasPasses,
+  "pass admitted": runs("passes"),
+  "pass grown": runs("passes"),
+  "pass canceled": runs("passes"),
+  "lapsed pass reported": runs("passes"),
+  "usage reported without an admission": runs("passes"),
+  "refused by a plan": runs("passes"),
+  "refused by a shared limit": runs("passes"),
+  "limit shared over shards": (swarm) => runs("passes")(swarm) && hasShards(swarm),
+  "credit paid beyond an allowance": runs("passes"),
+  "debt booked": runs("passes"),
+  "final period read": runs("passes"),
+  "customer changed its plan": runs("passes"),
+  "plans changed under passes": runs("passes"),
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),

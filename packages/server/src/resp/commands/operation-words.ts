@@ -11,7 +11,7 @@
 import { customerCommands } from "./customers.ts";
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
-import { isDecision, type Operation } from "@quipu/state";
+import type { Operation } from "@quipu/state";
 import {
   type CommandArgument,
   type CommandArguments,
@@ -164,13 +164,6 @@ function refuseIfOnlyAlone(entry: OperationCommand): void {
     throw new Refusal(`ERR ${entry.name.toUpperCase()} is not allowed in a transaction; send it separately`);
 }
 
-/** A decision may take several commands, and its ID already makes it safe to repeat. */
-export function refuseDecision(operation: Operation, place: string): void {
-  if (!isDecision(operation)) return;
-  const name = `Q.${operation.type.toUpperCase()}`;
-  throw new Refusal(`ERR ${name} is not allowed in ${place}; send it separately, with an ID to make retries safe`);
-}
-
 /** Plans a single operation, with `size` as a part of a transaction. Throws a Refusal that says what is wrong. */
 export function planOperation(words: CommandArguments, database: number, size?: RequestSize): Plan {
   const entry = entryAt(words, 0);
@@ -233,7 +226,6 @@ export class OperationList {
     if (this.#owner === "transaction") refuseIfOnlyAlone(found.entry);
     // Erasing takes several commands, and a batch is one.
     if (plan.operation.type === "erase") throw new Refusal("ERR Q.ERASE is not allowed in a batch; send it separately");
-    refuseDecision(plan.operation, "a batch");
     this.push(plan.operation, plannedReplyOf(plan));
     return found.end;
   }

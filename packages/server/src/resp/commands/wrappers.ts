@@ -2,6 +2,7 @@
 import {
   atomicityAlone,
   type Condition,
+  isDecision,
   isOnDatabase,
   type Operation,
   ownedId,
@@ -34,7 +35,6 @@ import { replyWhenLocked } from "../base/lock-reply.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
 import { unknownCommandText } from "../base/refusal.ts";
-import { refuseDecision } from "./operation-words.ts";
 import { readTransaction, strictTransactionName } from "./strict-transaction.ts";
 import { isNotPlanned, takeTransaction } from "./transactions.ts";
 
@@ -222,7 +222,9 @@ function readUnfenced(
   const isPossible = entry.action.type === "state" && !(outer === "Q.FENCE" && hasFlag(entry, "no_multi"));
   if (entry.action.type !== "state" || !isPossible) throw new Refusal(`ERR ${outer} cannot run '${entry.name}'`);
   const { operation, format, show } = entry.action.plan(words, planContextOf(connection));
-  refuseDecision(operation, outer);
+  // A decision may take several commands.
+  if (isDecision(operation))
+    throw new Refusal(`ERR ${outer} cannot run '${entry.name}'; send it separately, with an ID to make retries safe`);
   // It would go to every shard, and no shard could check a lock or store the reply for all of them.
   if (isOnDatabase(operation)) throw new Refusal(`ERR ${outer} cannot run '${nameAt(words, 0)}', which takes no keys`);
   return { command: operation, format, context: show === undefined ? undefined : contextOf(show) };

@@ -52,11 +52,11 @@ test("no other command can contain a decision, and no client can decide for the 
   let batches = 0;
   for (const decision of [admit, "Q.REPORT api:{acme} job CANCEL"]) {
     const words = decision.split(" ");
-    expect(await admin(`Q.ONCE key ${decision}`)).toMatch(/is not allowed in Q.ONCE; send it separately/);
+    expect(await admin(`Q.ONCE key ${decision}`)).toMatch(/^-ERR Q.ONCE cannot run .*; send it separately/);
     expect(String(await admin(`Q.BATCH ${session} ${++batches} 1 *${words.length} ${decision}`))).toMatch(
-      /is not allowed in a batch/,
+      /ERR operation 0 of the batch/,
     );
-    expect(await admin(`Q.TRANSACTION *${words.length} ${decision}`)).toMatch(/is not allowed in a transaction/);
+    expect(await admin(`Q.TRANSACTION *${words.length} ${decision}`)).toMatch(/^-ERR operation 0 of the transaction/);
     expect(await admin(`EVAL return(redis.call(unpack(ARGV))) 1 api:{acme} ${decision}`)).toMatch(/^-ERR/);
     await admin("MULTI");
     expect(await admin(decision)).toMatch(/^-ERR/);
