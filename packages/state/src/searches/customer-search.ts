@@ -45,7 +45,7 @@ export interface Census {
 }
 
 /** The work of one slice, in entries that are only skipped: a few milliseconds. */
-const sliceWork = 200_000;
+const sliceWork = 60_000;
 const planWork = 10;
 const counterWork = 40;
 
