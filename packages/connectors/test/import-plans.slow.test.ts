@@ -1,4 +1,5 @@
 /** Plans, the plan of each customer and their counters survive an export and an import. */
+// oxlint-disable unicorn/no-thenable -- The plans file has this field.
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";

@@ -1,4 +1,5 @@
 /** A server with five shards, for tests of plans. */
+// oxlint-disable unicorn/no-thenable -- The plans file has this field.
 import type { PlanChanges, PlansFile } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { decodeUtf8, ReplyError, type ReplyValue } from "@quipu/protocol";

@@ -1,4 +1,5 @@
 /** Checking a plans file, and compiling it into rules. */
+// oxlint-disable unicorn/no-thenable -- The plans file has this field.
 import type { PlansFile } from "@quipu/core";
 import { planLimits } from "@quipu/tables/rules/plans";
 import { decodeRules, encodeRules, type Rule } from "@quipu/tables/rules/rule";
