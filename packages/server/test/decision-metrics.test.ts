@@ -2,7 +2,7 @@
 import type { Admit, OutcomeValue } from "@quipu/state";
 import { expect, test } from "vitest";
 import { DecisionCounts, namesMax } from "../src/metrics/decision-counts.ts";
-import { refusalsPerCustomerMax, refusedCustomersMin } from "../src/metrics/recent-refusals.ts";
+import { refusalsPerCustomerMax, refusedCustomersMax } from "../src/metrics/recent-refusals.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const text = (value: string): OutcomeValue => ({ type: "bytes", value: bytes(value) });
@@ -39,7 +39,7 @@ test("a flood from one customer pushes out only its own refusals", () => {
   const decisions = new DecisionCounts();
   const of = (customer: string) => decisions.refusals.of(0, admission(customer).key);
   for (const key of ["é", "b", "é"]) decisions.observe(admission("calm", key), refusal("free"));
-  for (let index = 0; index < 3 * refusedCustomersMin; index++)
+  for (let index = 0; index < 3 * refusedCustomersMax; index++)
     decisions.observe(admission("flood", `k${index}`), refusal("free"));
   expect(of("flood")).toHaveLength(refusalsPerCustomerMax);
   expect(of("calm")).toMatchObject([
@@ -51,12 +51,13 @@ test("a flood from one customer pushes out only its own refusals", () => {
 
 test("the customers who were refused longest ago are forgotten", () => {
   const decisions = new DecisionCounts();
-  const count = 3 * refusedCustomersMin;
+  const count = 3 * refusedCustomersMax;
   for (let index = 0; index < count; index++) decisions.observe(admission(`c${index}`), refusal("free"));
   const known = Array.from(
     { length: count },
     (_, index) => decisions.refusals.of(0, admission(`c${index}`).key).length,
   );
-  expect(known.indexOf(1)).toBeGreaterThanOrEqual(count - 2 * refusedCustomersMin);
-  expect(known.lastIndexOf(0)).toBeLessThan(count - refusedCustomersMin);
+  expect(known.indexOf(1)).toBeGreaterThanOrEqual(count - refusedCustomersMax);
+  // Two of them have the same hash in one run of a hundred.
+  expect(known.filter((length) => length === 1).length).toBeGreaterThan(refusedCustomersMax - 10);
 });
