@@ -34,6 +34,28 @@ const job = (customer: string, tokens: number): string =>
 
 const batch = "batch:{acme}:88";
 
+const plans = `{"default":"free","plans":{
+  "free":{"monthly":{"meter":"tokens","included":100000,"every":"period"}},
+  "pro":{
+    "requests":{"meter":"requests","per":"key","rate":"600/hour","burst":20},
+    "running":{"concurrent":8},
+    "session":{"meter":"tokens","max":2000000,"every":"5h","from":"first-use"},
+    "monthly":{"meter":"tokens","included":1000000,"then":"credit","every":"period"},
+    "daily":{"meter":"tokens","max":1000000,"every":"day","enforce":false}}},
+  "shared":{"provider":{"meter":"tokens","rate":"50000000/hour"}}}`.replaceAll(/\s/g, "");
+
+async function fillPlans(ask: Ask): Promise<void> {
+  await ask(`Q.PLANS APPLY ${plans}`);
+  await ask("Q.PLAN api:{northwind} pro");
+  await ask("Q.GRANT api:credit:{northwind} payment-88 2000000");
+  for (const id of ["chat-4711", "chat-4712"])
+    await ask(`Q.ADMIT api:{northwind} ID ${id} FOR 600000 USE requests 1 ESTIMATE tokens 8000 PER key web`);
+  for (let count = 0; count < 26; count++)
+    await ask("Q.ADMIT api:{northwind} USE requests 1 USE tokens 61250 PER key batch");
+  await ask("Q.ADMIT api:{northwind} USE requests 1 USE tokens 900000 PER key web");
+  await ask("Q.ADMIT api:{contoso} USE tokens 48200");
+}
+
 async function fill(ask: Ask): Promise<void> {
   await ask("Q.RULE SET credit: MIN 0 WARN BELOW 10000");
   await ask("Q.RULE SET quota:month: MAX 1000000 EVERY month ZONE Europe/Berlin KEEP 12 WARN ABOVE 90%");
@@ -61,6 +83,7 @@ async function fill(ask: Ask): Promise<void> {
     await ask(`Q.TRANSACTION ${job(customers[count % 3 === 0 ? 0 : count % 59] as string, 40 + (count % 170))}`);
     await delay(20);
   }
+  await fillPlans(ask);
 }
 
 /**
@@ -106,19 +129,21 @@ async function serveOldCustomer(page: Page): Promise<() => Promise<void>> {
     await run(`Q.SETTLE job:${index}`);
   }
   await run(`Q.HOLD job:{acme}:4711 900000 ${job("acme", 16_000)}`);
-  await page.route(/\/v1\/customers\//, async (route) => {
+  await page.route(/\/v1\/customers\/%7Bacme/, async (route) => {
     const { pathname, search } = new URL(route.request().url());
     await route.fulfill({ json: (await http.send("GET", pathname + search)).body });
   });
   return () => http.application.close().then(() => replica.close());
 }
 
-/** Each view with the section that loads last. The documentation shows the first four. */
+/** Each view with the section that loads last. The documentation shows the first five. */
 const views = [
   ["page", "", "Running low"],
   ["page-customer", "customer/{acme}", "Holds"],
   ["page-counter", "counter/quota:month:{acme}", "History"],
   ["page-limits", "limits/quota:", "Near the limit"],
+  ["page-plan", "customer/{northwind}", "Open passes and holds"],
+  ["page-plans", "plans", "Top customers of api:"],
   ["page-nodes", "nodes", "Shards"],
   ["page-holds", "holds", "Open holds"],
   ["page-credit", "counter/credit:{acme}", "History"],
@@ -177,7 +202,7 @@ try {
   await page.goto(first.server.httpUrl);
   await page.getByLabel("Token").fill(secret);
   await page.keyboard.press("Enter");
-  for (const [name, link, section] of values.to === undefined ? views.slice(0, 4) : views) {
+  for (const [name, link, section] of values.to === undefined ? views.slice(0, 5) : views) {
     await page.goto(`${first.server.httpUrl}/#/${link}`);
     await page.getByRole("region", { name: section, exact: true }).getByRole("row").first().waitFor();
     if (section === "History" || link === "" || link === "nodes")

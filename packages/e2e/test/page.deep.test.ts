@@ -360,6 +360,102 @@ test("support finds a customer, sees which windows are final, and grants and rev
   expect(await admin("GET", "credit:{acme}")).toBe("-50");
 });
 
+test("support sees a customer's plan, usage, passes and refusals, and changes the plan", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  const monthly = { meter: "tokens", included: 1_000, every: "period" };
+  const plans = {
+    // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
+    pro: { monthly: { ...monthly, included: 5_000, then: "credit" } },
+    free: {
+      requests: { meter: "requests", per: "key", rate: "2/day" },
+      running: { concurrent: 3 },
+      // oxlint-disable-next-line unicorn/no-thenable -- As above.
+      monthly: { ...monthly, then: "credit" },
+      trial: { meter: "tokens", max: 500, enforce: false },
+    },
+  };
+  const shared = { provider: { meter: "tokens", max: 9_000 } };
+  await admin("Q.PLANS", "APPLY", JSON.stringify({ default: "free", plans, shared }));
+  const markup = "<img/src=x/onerror=alert(1)>";
+  for (const command of [
+    "Q.GRANT api:credit:{acme} payment-7 500",
+    "Q.ADMIT api:{acme} USE requests 1 USE tokens 1200 PER key k1",
+    "Q.ADMIT api:{acme} ID job-7 FOR 600000 USE requests 1 ESTIMATE tokens 100 PER key k1",
+    `Q.ADMIT api:{acme} USE requests 1 USE tokens 0 PER key ${markup}`,
+    "Q.ADMIT api:{acme} USE requests 1 PER key k1 PER secret sk-123",
+    "Q.ADMIT api:{acme} USE requests 1 PER key k1 PER secret sk-123",
+    `Q.ADMIT api:{${markup}} USE tokens 3 PER key k1`,
+    "Q.PLAN api:{idle} pro",
+  ]) {
+    expect(String(await admin(...command.split(" ")))).not.toMatch(/^-/);
+  }
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  const search = async (text: string): Promise<void> => {
+    await page.getByRole("searchbox").fill(text);
+    await page.keyboard.press("Enter");
+  };
+  const cells = async (table: string, text: string) =>
+    (await row(page, table, text).innerText()).replaceAll("\u202f", "").replaceAll(/\s+/g, " ").trim();
+  await page.getByLabel("Token").fill(await server.add("office", { read: ["api:"] }));
+  await page.keyboard.press("Enter");
+  await search("acme");
+  expect(await cells("Plan free", "k1")).toMatch(/^requests k1 .*0 2 100% in 2\d h$/);
+  expect(await cells("Plan free", markup)).toMatch(/ 1 2 50% in 1\d h$/);
+  expect(await cells("Plan free", "running")).toBe("running 3 at once 2 3 33%");
+  expect(await cells("This period", "monthly")).toBe("monthly 1000 200 0 200");
+  expect(await cells("Limits that are not enforced", "trial")).toBe("trial 2");
+  expect(await cells("Recent refusals", "requests")).toMatch(/Must wait requests key k1 free 2$/);
+  await row(page, "Open passes and holds", "job-7").getByText("pass", { exact: true }).waitFor();
+  await row(page, "Grants", "payment-7").waitFor();
+  expect(await page.locator("main").innerText()).not.toContain("sk-123");
+  expect(await page.getByRole("button", { name: /^Change plan/ }).count()).toBe(0);
+  await page.setViewportSize({ width: 360, height: 740 });
+  expect(await page.evaluate(tooWide)).toEqual([]);
+  await page.setViewportSize({ width: 1280, height: 720 });
+
+  await page.getByRole("link", { name: "Plans", exact: true }).click();
+  expect(await cells("Shared limits of api:", "provider")).toContain("7697 9000");
+  expect(await cells("Unenforced limits of api:", "acme")).toBe("acme trial 2");
+  expect(await cells("Top customers of api:", "acme")).toBe("acme monthly 1000 200 0");
+  await row(page, "Top customers of api:", markup).getByRole("link").click();
+  await row(page, "This period", "monthly").waitFor();
+  expect(await page.locator("main img").count()).toBe(0);
+  // A customer without counters is found by its plan, or by its full name. A typo is nobody.
+  await search("idle");
+  await page.getByRole("region", { name: "Plan pro" }).waitFor();
+  await search("api:{new}");
+  await page.getByRole("region", { name: "Plan free" }).waitFor();
+  await search("acmee");
+  await page.getByRole("alert").getByText("may not read acmee").waitFor();
+
+  await page.getByRole("button", { name: "Sign out office" }).click();
+  await page.getByLabel("Token").fill(await server.add("support", { rules: ["api:"], write: ["api:"] }));
+  await page.keyboard.press("Enter");
+  await search("acme");
+  await row(page, "Open passes and holds", "credit for open passes").waitFor();
+  expect(await page.getByRole("button", { name: /^Release/ }).count()).toBe(0);
+  // The first change is made, but its reply is lost.
+  let changes = 0;
+  await page.route(/\/customers\/acme\?/, async (route) => {
+    const response = await route.fetch();
+    await (route.request().method() === "PUT" && ++changes === 1 ? route.abort() : route.fulfill({ response }));
+  });
+  await page.getByRole("button", { name: "Change plan of acme" }).click();
+  const dialog = page.getByRole("dialog");
+  const confirm = dialog.getByRole("button", { name: "Change plan", exact: true });
+  expect(await confirm.isDisabled()).toBe(true);
+  await dialog.getByRole("combobox").selectOption("pro");
+  expect(await dialog.locator("code").innerText()).toMatch(/Q.PLAN 'api:\{acme\}' pro$/);
+  expect(await admin("Q.LIMITS", "api:{acme}")).toHaveProperty("0", "free");
+  await confirm.click();
+  await dialog.getByRole("alert").getByText("may or may not have been applied").waitFor();
+  await confirm.click();
+  await dialog.getByRole("status").getByText("The plan is now pro.").waitFor();
+  await closeDialog(page);
+  expect(await cells("Plan pro", "monthly")).toContain("3900 5000");
+});
+
 test("support gives a customer its first credit, and charges it back when it is used up", async () => {
   const server = await openSecured();
   const admin = await server.client(adminSecret);

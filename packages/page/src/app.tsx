@@ -6,7 +6,17 @@ import { CounterView } from "./counter-view.tsx";
 import { CustomerView } from "./customer-view.tsx";
 import { Dialogs } from "./dialogs.tsx";
 import { watch } from "./event-stream.ts";
-import { clock, counterLink, linkedCounter, linkedPrefix, type PrefixRoute, prefixLink, reachable } from "./format.ts";
+import {
+  clock,
+  counterLink,
+  linkedCounter,
+  linkedPlans,
+  linkedPrefix,
+  nodeLink,
+  plansLink,
+  type PrefixRoute,
+  prefixLink,
+} from "./format.ts";
 import { Health } from "./health.tsx";
 import { HoldsView } from "./holds.tsx";
 import { KeysView } from "./keys-view.tsx";
@@ -14,6 +24,7 @@ import { NodesView } from "./nodes-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { OverviewView } from "./overview-view.tsx";
 import { Breadcrumbs } from "./parts.tsx";
+import { PlansView } from "./plans-view.tsx";
 import { OwnPart } from "./rights.tsx";
 import { RulesView } from "./rules-view.tsx";
 import { forgetChanges } from "./sent-changes.ts";
@@ -97,14 +108,14 @@ function Session({ needsToken, onToken }: SessionProps): JSX.Element {
     const mark = problem !== undefined ? "? " : health === undefined || health.level === "good" ? "" : "! ";
     document.title = isSignedOut ? "Quipu" : `${mark}${cluster === undefined ? "Quipu" : `${cluster.name} – Quipu`}`;
   }, [problem, health?.level, cluster?.name, isSignedOut]);
-  const { database = 0 } = counter ?? route ?? linkedCounter(hash, "customer") ?? {};
+  const { database = 0 } = counter ?? route ?? linkedCounter(hash, "customer") ?? linkedPlans(hash) ?? {};
   return (
     <>
       <header class="top">
         <a href="#/" class="brand">
           Quipu
         </a>
-        {user !== undefined && !isSignedOut && <Tabs route={route} shown={viewOf(hash)} />}
+        {user !== undefined && !isSignedOut && <Tabs route={route} database={database} shown={viewOf(hash)} />}
         {user !== undefined && !isSignedOut && <Search database={database} />}
         {hasToken() && !isSignedOut && (
           <button type="button" class="quiet" onClick={() => onToken(undefined)}>
@@ -156,6 +167,7 @@ function ShownView({ hash, overview, user, counterNews, isLost }: ViewProps): JS
       {counter && <CounterView key={hash} {...counter} {...{ overview, user }} news={counterNews} />}
       {customer && <CustomerView key={hash} {...customer} {...{ overview, user }} />}
       {route && <PrefixView key={`${route.database} ${route.prefix}`} {...{ route, user }} />}
+      {view === "plans" && <PlansView key={hash} database={linkedPlans(hash)?.database ?? 0} user={user} />}
       {view === "holds" && <HoldsView {...{ overview, user }} />}
       {view === "nodes" && <NodesView overview={overview} />}
     </>
@@ -164,6 +176,7 @@ function ShownView({ hash, overview, user, counterNews, isLost }: ViewProps): JS
 
 const viewNames = {
   overview: "Overview",
+  plans: "Plans",
   keys: "Keys",
   limits: "Limits",
   rules: "Rules",
@@ -176,19 +189,23 @@ type View = keyof typeof viewNames;
 /** Returns the view that a URL fragment names. Undefined for a counter or a customer, which have no tab. */
 function viewOf(hash: string): View | undefined {
   if ((linkedCounter(hash) ?? linkedCounter(hash, "customer")) !== undefined) return undefined;
+  if (linkedPlans(hash) !== undefined) return "plans";
   return linkedPrefix(hash)?.view ?? (["holds", "nodes"] as const).find((view) => hash === `#/${view}`) ?? "overview";
 }
 
 /** The links to the views. Those of keys keep the chosen prefix. */
 function Tabs({
   route,
+  database,
   shown,
 }: {
   readonly route: PrefixRoute | undefined;
+  readonly database: number;
   readonly shown: View | undefined;
 }): JSX.Element {
   const linkOf = (view: View): string => {
     if (view === "overview") return "#/";
+    if (view === "plans") return plansLink(database);
     return view === "holds" || view === "nodes" ? `#/${view}` : prefixLink({ database: 0, prefix: "", ...route, view });
   };
   return (
@@ -304,7 +321,7 @@ function Lost({
         <p>
           Open another node:{" "}
           {others.map(({ name, http }) => (
-            <a key={name} href={addressOf(http)}>
+            <a key={name} href={nodeLink(http)}>
               {name}
             </a>
           ))}
@@ -312,10 +329,4 @@ function Lost({
       )}
     </div>
   );
-}
-
-function addressOf(http: { readonly host: string; readonly port: number } | null): string {
-  if (http === null) return "#/";
-  const host = reachable(http.host);
-  return `${location.protocol}//${host.includes(":") ? `[${host}]` : host}:${http.port}/`;
 }

@@ -16,6 +16,7 @@ import { CounterHolds } from "./holds.tsx";
 import { TaggedKeys } from "./keys-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { Breadcrumbs, type CounterProps, Figure, Meter, Name, Section, Table } from "./parts.tsx";
+import { readPlans } from "./plan-requests.ts";
 import { ReadProblem, useRead } from "./reading.tsx";
 import { maySetRule } from "./rights.tsx";
 import { ask, isPassing, RequestFailed } from "./server.ts";
@@ -38,12 +39,18 @@ function readAmounts({ database, name }: CounterProps): Promise<Amounts> {
   return Promise.reject(new RequestFailed({ code: "INVALID_ARGUMENT", detail }));
 }
 
-/** Resolves to the customer that a searched name may mean, if it has keys that the user may read. */
+/** Resolves to the customer that a searched name may mean, if it has keys or a plan that the user may read. */
 async function findCustomer({ database, name }: CounterProps): Promise<string | null> {
-  if (!/^(?:\{[^{}]+\}|[^{}]+)$/.test(name)) return null;
-  const customer = name.startsWith("{") ? name : `{${name}}`;
+  if (!/^(?:[^{}]*\{[^{}]+\}|[^{}]+)$/.test(name)) return null;
+  const customer = name.endsWith("}") ? name : `{${name}}`;
   try {
-    return (await readCustomer({ database, name: customer })).keys.length > 0 ? customer : null;
+    // A name with a prefix means a counter, unless that is the prefix of plans.
+    if (!customer.startsWith("{")) {
+      const prefix = name.slice(0, name.indexOf("{"));
+      return (await readPlans(database)).some((file) => file.prefix === prefix) ? name : null;
+    }
+    const { keys, memberships } = await readCustomer({ database, name: customer });
+    return keys.length + memberships.length > 0 ? customer : null;
   } catch (error) {
     if (isPassing(error)) throw error;
     return null;

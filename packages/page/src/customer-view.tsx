@@ -1,22 +1,30 @@
-/** The view of a customer: its periods, limits, credit, past windows, grants and holds. */
+/** The view of a customer: its plan, periods, limits, credit, past windows, grants and holds. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { balanceOf, type Customer, type CustomerKey } from "./books.ts";
+import { isShownInPlan, PlanSections, slotKeys } from "./customer-plan.tsx";
 import { clock, duration, knownZone, moment } from "./format.ts";
 import { Grants } from "./grants.tsx";
 import { ListedHolds } from "./holds.tsx";
 import { type BalanceRow, Balances } from "./keys-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { type CounterProps, Name, Refresh, Section } from "./parts.tsx";
+import { type Membership, readMemberships } from "./plan-requests.ts";
 import { ReadProblem, useRead } from "./reading.tsx";
 import { OwnPart, readablePrefixes, seesAll } from "./rights.tsx";
 import { ask } from "./server.ts";
 import { hashTagOf } from "./summary.ts";
 import { Windows } from "./windows.tsx";
 
-/** Reads the keys of a customer that the user may read. */
-export function readCustomer({ database, name }: CounterProps): Promise<Customer> {
-  return ask<Customer>("GET", `/v1/customers/${encodeURIComponent(name)}?database=${database}&onlyReadable=true`);
+interface CustomerWithPlans extends Customer {
+  readonly memberships: readonly Membership[];
+}
+
+/** Reads the keys and the plans of a customer that the user may read. */
+export async function readCustomer({ database, name }: CounterProps): Promise<CustomerWithPlans> {
+  const path = `/v1/customers/${encodeURIComponent(name)}?database=${database}&onlyReadable=true`;
+  const customer = await ask<Customer>("GET", path);
+  return { ...customer, memberships: await readMemberships(database, name, customer) };
 }
 
 const prefixOf = (customer: string): string => customer.slice(0, Math.max(0, customer.indexOf("{")));
@@ -110,7 +118,7 @@ function rowOf({ key, counter, resets }: CustomerKey): BalanceRow {
 const chartsAtFirst = 4;
 
 interface CustomerKeysProps extends CustomerViewProps {
-  readonly customer: Customer;
+  readonly customer: CustomerWithPlans;
   readonly creditPrefixes: readonly string[];
   /** The time at which the customer was read. */
   readonly atMs: number;
@@ -120,8 +128,11 @@ interface CustomerKeysProps extends CustomerViewProps {
 function CustomerKeys(props: CustomerKeysProps): JSX.Element {
   const { database, name, overview, user, customer, creditPrefixes, atMs, refresh } = props;
   const [charts, setCharts] = useState(chartsAtFirst);
-  const [{ keys }, tag] = [customer, `{${hashTagOf(name)}}`];
-  const rows = keys.map((each) => ({ ...rowOf(each), grants: each.counter?.grants ?? [], type: each.type }));
+  const [{ keys, memberships }, tag] = [customer, `{${hashTagOf(name)}}`];
+  const isInPlan = (key: string): boolean => memberships.some((each) => isShownInPlan(each, key));
+  const rows = keys
+    .filter(({ key }) => !isInPlan(key))
+    .map((each) => ({ ...rowOf(each), grants: each.counter?.grants ?? [], type: each.type }));
   const quotas = rows.filter((row) => row.isQuota);
   const others = rows.filter((row) => !row.isQuota && (row.value !== null || row.type !== "none"));
   const missing = creditPrefixes
@@ -130,20 +141,25 @@ function CustomerKeys(props: CustomerKeysProps): JSX.Element {
   // Beside credit that was granted, the other rules are for other things, such as stock.
   const balances = [...others, ...(others.some(({ grants }) => grants.length > 0) ? [] : missing)];
   const counters = [...others.filter(({ value }) => value !== null), ...missing];
-  const kept = keys.filter(({ windows }) => windows.length > 0);
-  const held = keys.filter(
+  // The plan's section has the current period.
+  const kept = keys.filter(({ key, windows }) => windows.some(({ state }) => state !== "open" || !isInPlan(key)));
+  const withHolds = keys.filter(
     ({ counter, windows }) => (counter?.holds ?? 0) > 0 || windows.some(({ holds }) => holds > 0),
   );
+  const held = [...new Set([...memberships.flatMap(slotKeys), ...withHolds.map(({ key }) => key)])];
   return (
     <div class="grid">
       <OwnPart user={user} prefix={prefixOf(name)} />
-      {keys.length === 0 && seesAll(user, prefixOf(name)) && (
+      {memberships.map((membership) => (
+        <PlanSections key={membership.file.prefix} {...{ membership, keys, overview, user, atMs, refresh }} />
+      ))}
+      {keys.length + memberships.length === 0 && seesAll(user, prefixOf(name)) && (
         <p class="note">
           There are no keys of <Name text={name} />.
         </p>
       )}
       {quotas.length > 0 && (
-        <Section title="Limits" isWide note="in the current window">
+        <Section title={memberships.length === 0 ? "Limits" : "Other limits"} isWide note="in the current window">
           <Balances database={database} rows={quotas} />
         </Section>
       )}
@@ -175,7 +191,8 @@ function CustomerKeys(props: CustomerKeysProps): JSX.Element {
         <ListedHolds
           key={atMs}
           overview={overview}
-          lists={held.map(({ key }) => ({ database, key }))}
+          title={memberships.length === 0 ? "Holds" : "Open passes and holds"}
+          lists={held.map((key) => ({ database, key }))}
           onReleased={refresh}
         />
       )}

@@ -188,3 +188,20 @@ export function linkedPrefix(hash: string): PrefixRoute | undefined {
 export function prefixLink({ view, database, prefix }: PrefixRoute): string {
   return `#/${view}/${encodeURIComponent(prefix)}${database === 0 ? "" : `?database=${database}`}`;
 }
+
+/** Returns the database whose plans a URL fragment names, or undefined if it names another view. */
+export function linkedPlans(hash: string): { readonly database: number } | undefined {
+  const match = /^#\/plans(?:\?database=(\d+))?$/.exec(hash);
+  return match === null ? undefined : { database: Number(match[1] ?? 0) };
+}
+
+export function plansLink(database: number): string {
+  return `#/plans${database === 0 ? "" : `?database=${database}`}`;
+}
+
+/** Returns the address of another node's page. */
+export function nodeLink(http: { readonly host: string; readonly port: number } | null): string {
+  if (http === null) return "#/";
+  const host = reachable(http.host);
+  return `${location.protocol}//${host.includes(":") ? `[${host}]` : host}:${http.port}/`;
+}

@@ -6,6 +6,8 @@ import { clock, duration, integer } from "./format.ts";
 import type { ClusterSection, HoldsSection, OpenHold, Overview, UserSection } from "./overview.ts";
 import { type ChosenOwner, ownerChoices } from "./owners.ts";
 import { CounterName, hasAllShards, MissingShards, Name, Refresh, Section, ShowMore, Table } from "./parts.tsx";
+import { readPlans } from "./plan-requests.ts";
+import { planHoldOf } from "./plans.ts";
 import { ReadProblem, useRead } from "./reading.tsx";
 import { mayChange, OwnPart, seesAll } from "./rights.tsx";
 import { ask } from "./server.ts";
@@ -99,6 +101,7 @@ interface ListedHoldsProps {
   readonly overview: Partial<Overview>;
   /** The databases or counters whose holds are listed. */
   readonly lists: readonly { readonly database: number; readonly key?: string }[];
+  readonly title?: string;
   /** The number of holds at first. */
   readonly limit?: number;
   /** Changes whenever the holds may have changed. */
@@ -131,6 +134,7 @@ const listedMax = 10_000;
 export function ListedHolds({
   overview,
   lists,
+  title = "Holds",
   limit: atFirst = 100,
   news,
   onReleased,
@@ -154,7 +158,7 @@ export function ListedHolds({
     onReleased?.();
   };
   return (
-    <Section title="Holds" isWide note={note}>
+    <Section title={title} isWide note={note}>
       <ReadProblem problem={problem} />
       {found?.all.length === 0 && <p class="note">None.</p>}
       {found !== undefined && found.all.length > 0 && (
@@ -201,6 +205,11 @@ function useNow(everyMs: number): number {
 const mayRelease = (user: UserSection, { id, amounts }: OpenHold): boolean =>
   [id, ...amounts.map(({ key }) => key)].every((key) => mayChange(user, key));
 
+const isHeld = ({ delta }: OpenHold["amounts"][number]): boolean => delta !== "0";
+
+/** The holds of plans end with the requests that they admitted, and cannot be released. */
+const ownerTexts = { pass: "pass", reserve: "credit for open passes", other: "none" } as const;
+
 function HoldTable({
   holds,
   overview,
@@ -213,36 +222,55 @@ function HoldTable({
 }): JSX.Element {
   const { user, cluster } = overview;
   const nowMs = useNow(1_000);
+  // Only a hold with a hash tag can belong to plans.
+  const databases = [...new Set(holds.flatMap(({ database, id }) => (id.includes("}:") ? database : [])))].sort(
+    (a, b) => a - b,
+  );
+  const { found: plans } = useRead(
+    databases.join(),
+    async () => new Map(await Promise.all(databases.map(async (each) => [each, await readPlans(each)] as const))),
+  );
+  const kindOf = ({ database, id }: OpenHold) => planHoldOf(plans?.get(database) ?? [], id);
   return (
     <Table class="holds stacked" columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Expires in" }, null]}>
-      {holds.map((hold) => (
-        <tr key={`${hold.database}:${hold.id}`}>
-          <th scope="row" class="key">
-            <Name text={hold.id} />
-          </th>
-          <td data-name="owner">{hold.owner === null ? <span class="note">none</span> : <Name text={hold.owner} />}</td>
-          <td class="whole">
-            {hold.amounts.map(({ key, delta }) => (
-              <span key={key} class="amount">
-                {integer(delta.replace(/^-/, ""))} <span class="note">{delta.startsWith("-") ? "of" : "to"}</span>{" "}
-                <CounterName database={hold.database} name={key} />
-              </span>
-            ))}
-            {hold.omitted !== undefined && <span class="amount note">{hold.omitted} not shown</span>}
-          </td>
-          <td class="number" data-name="age">
-            {duration(nowMs - hold.openedAtMs)}
-          </td>
-          <td class="number" data-name="expires in">
-            {duration(hold.expiresAtMs - nowMs)}
-          </td>
-          <td class="number">
-            {user !== undefined && cluster !== undefined && mayRelease(user, hold) && (
-              <ReleaseHold hold={hold} commandOf={commandOf(overview, hold.database)} onDone={onReleased} />
-            )}
-          </td>
-        </tr>
-      ))}
+      {holds
+        .filter((hold) => kindOf(hold) !== "reserve" || hold.amounts.some(isHeld))
+        .map((hold) => (
+          <tr key={`${hold.database}:${hold.id}`}>
+            <th scope="row" class="key">
+              <Name text={hold.id} />
+            </th>
+            <td data-name="owner">
+              {hold.owner === null ? (
+                <span class="note">{ownerTexts[kindOf(hold) ?? "other"]}</span>
+              ) : (
+                <Name text={hold.owner} />
+              )}
+            </td>
+            <td class="whole">
+              {hold.amounts
+                .filter((amount) => kindOf(hold) === undefined || isHeld(amount))
+                .map(({ key, delta }) => (
+                  <span key={key} class="amount">
+                    {integer(delta.replace(/^-/, ""))} <span class="note">{delta.startsWith("-") ? "of" : "to"}</span>{" "}
+                    <CounterName database={hold.database} name={key} />
+                  </span>
+                ))}
+              {hold.omitted !== undefined && <span class="amount note">{hold.omitted} not shown</span>}
+            </td>
+            <td class="number" data-name="age">
+              {duration(nowMs - hold.openedAtMs)}
+            </td>
+            <td class="number" data-name="expires in">
+              {kindOf(hold) !== "reserve" && duration(hold.expiresAtMs - nowMs)}
+            </td>
+            <td class="number">
+              {user !== undefined && cluster !== undefined && kindOf(hold) === undefined && mayRelease(user, hold) && (
+                <ReleaseHold hold={hold} commandOf={commandOf(overview, hold.database)} onDone={onReleased} />
+              )}
+            </td>
+          </tr>
+        ))}
     </Table>
   );
 }
