@@ -337,6 +337,18 @@ class Retries(unittest.TestCase):
                 job.settle({key: 4})
             self.assertEqual(job.settle({key: 4}, idempotency_key=caught.exception.idempotency_key).values, {key: 4})
 
+    def test_the_end_of_a_hold_has_a_brief_key_if_the_server_can(self) -> None:
+        proxy = Proxy(self, b"Q.RELEASE", instead(b"-ERR unknown command 'FOR', with args beginning with: \r\n"))
+        with Quipu(proxy.address) as quipu:
+            with quipu.hold({"t:brief": 1}, seconds=600) as job:
+                job.settle()
+            with quipu.hold({"t:brief": 1}, seconds=600) as job:
+                job.settle(idempotency_key="of the caller")
+            with quipu.hold({"t:brief": 1}, seconds=600) as job:
+                job.release()
+        ends = [b"FOR\r\n$6\r\n600000" in each for each in proxy.requests if b"Q.ONCE" in each]
+        self.assertEqual(ends, [True, False, True, False])
+
     def test_a_part_stays_in_doubt_if_its_hold_has_ended(self) -> None:
         proxy = Proxy(self, b"Q.SETTLE", LOST, instead(b"-HOLDENDED x; key=x&state=expired\r\n"))
         with Quipu(proxy.address) as quipu, quipu.hold({"t:part": 9}, seconds=600) as job:

@@ -31,6 +31,10 @@ export const everyKey: unique symbol = Symbol("every key");
 /** The keys on which a call keeps its order. It goes to the leader of the first. One too many only costs time. */
 export type Keys = string | readonly Key[] | typeof everyKey;
 
+/** A call on a hold that takes longer than this is probably waiting for a shard without a leader. */
+const holdLateMs = 500;
+/** The group of all calls on holds while none is late. That of transactions is 0. */
+const usualGroup = -1;
 /** The number of leaders that groups of holds tell apart. */
 const groupBitsMax = 28;
 
@@ -60,8 +64,11 @@ export class Lanes {
   readonly #passedOfSlot = new Map<number, number[]>();
   /** For a slot whose last batch was abandoned, that batch: the next call follows those before it. */
   readonly #abandonedOfSlot = new Map<number, Batch>();
-  /** The ids of the holds with a call in a shared batch. It may be sent again, so no later call on them may pass it. */
-  readonly #sharingHolds = new Set<string>();
+  /**
+   * The holds with an unanswered call that shares its steps, and the time of that call, the oldest first. It may be sent
+   * again, so no later call on its hold may pass it.
+   */
+  readonly #sharingHolds = new Map<string, number>();
   /** The number of nodes that lead shards, if the client follows them. */
   #leaders = 0;
   // These are separate, so that a hold on a shard that does not answer draws no transaction into its lane.
@@ -173,7 +180,7 @@ export class Lanes {
       return out?.raw(body);
     }
     checkLimit(limit);
-    this.#sharingHolds.add(id);
+    this.#sharingHolds.set(id, this.clock.monotonicMs());
     const leaving =
       <Value>(tell: (value: Value) => void) =>
       (value: Value): void => {
@@ -197,7 +204,13 @@ export class Lanes {
     batch?.lane.words.raw(body);
   }
 
-  /** Returns a number for the leaders of these slots. Holds share a batch only if they wait for the same ones. */
+  /** True if a shard may not be answering. Holds then share a lane or a batch only if they wait for the same leaders. */
+  get #areHoldsLate(): boolean {
+    const [oldestMs = Infinity] = this.#sharingHolds.values();
+    return this.clock.monotonicMs() - oldestMs > holdLateMs;
+  }
+
+  /** Returns a number for the leaders of these slots. */
   #groupOf(slots: number | readonly number[] = []): number {
     return listOf(slots).reduce((group, slot) => group | (1 << ((this.#laneOfSlot[slot] ?? 0) % groupBitsMax)), 0);
   }
@@ -218,9 +231,10 @@ export class Lanes {
     const alike = operation === transaction ? this.#transactions : this.#holds;
     const coordinator = isSpread ? this.#coordinating(alike) : undefined;
     // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
-    const staysAway = coordinator !== undefined && operation !== transaction && !this.#leadsAny(coordinator, slots);
+    const isApart = operation !== transaction && (!isSharer || this.#areHoldsLate);
+    const staysAway = coordinator !== undefined && isApart && !this.#leadsAny(coordinator, slots);
     const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
-    const group = isSharer && operation !== transaction ? this.#groupOf(slots) : 0;
+    const group = !isSharer || operation === transaction ? 0 : isApart ? this.#groupOf(slots) : usualGroup;
     const batch = lane.batchFor(operation, words, bodyBytes, sending, group, earlier, isPatient, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && operation.isPipelined !== true && this.#lanes.length > this.#options.sessions) {

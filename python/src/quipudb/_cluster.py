@@ -163,6 +163,8 @@ class Cluster:
         """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
         self._trusts_date = True
         """False once a new idempotency key was refused because of this machine's date."""
+        self._has_brief_keys = True
+        """False once a node of version 1.0 has refused `Q.ONCE … FOR`."""
 
     def without_attempt_timeout(self, seconds: float) -> "Cluster":
         """Returns a copy whose connections wait for a reply as long as a call of `seconds` does."""
@@ -190,6 +192,7 @@ class Cluster:
                 seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
                 clock = self._clock = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000)
                 has_old_time = False
+            request.is_brief &= self._has_brief_keys
             words = request.next_attempt(*(self._key_times_ms(request, *clock) if request.needs_time else (0, 0)))
             request.is_in_doubt, is_sent = not request.is_read, True
             reply = await request.ask(io, connection, words, deadline)
@@ -198,6 +201,9 @@ class Cluster:
             error = error_of(str(refusal))
             if error.code != "INDOUBT":
                 request.is_in_doubt = was_in_doubt
+            if request.is_brief and error.message.startswith("unknown command 'FOR'"):
+                self._has_brief_keys = False
+                raise QuipuError("TRYAGAIN", error.message) from None
             if error.code == "IDEMPOTENCYEXPIRED" and (request.note_too_old() or has_old_time):
                 # This machine's date may be behind, or its monotonic clock stood still while it was suspended.
                 self._clock = (-math.inf, 0)

@@ -70,6 +70,7 @@ class AsyncHold:
         request = Once(
             "Q.SETTLE", self.id, *words, key=key_or_new(idempotency_key), read=settlement_reader(totals or {})
         )
+        request.is_brief = idempotency_key is None and self._gives_up_soon(timeout)
 
         async def run(call: Call) -> Any:
             if settlement.totals is not None and not request.is_in_doubt:
@@ -87,6 +88,7 @@ class AsyncHold:
         If the call times out or is cancelled, the release goes on in the background.
         """
         request = Once("Q.RELEASE", self.id, key=key_or_new(idempotency_key))
+        request.is_brief = idempotency_key is None and self._gives_up_soon(timeout)
         unfinished = self._client._unfinished
 
         async def run(call: Call) -> None:
@@ -110,6 +112,10 @@ class AsyncHold:
         """Returns the counters of the hold, which never change. It has none once it is settled or released."""
         reply = await call.send(Request("Q.HOLDINFO", self.id, is_read=True)) or []
         return list(dict(zip(reply[::2], reply[1::2])).get("amounts", [])[::2])
+
+    def _gives_up_soon(self, timeout: float | None) -> bool:
+        """True if no attempt comes after ten minutes. A hold ends only once, so a later retry is harmless anyway."""
+        return max(self._client._timeout, 0 if timeout is None else checked_seconds(timeout)) <= PATIENCE_SECONDS
 
     def _job(self, run: Callable[[Call], Any], timeout: float | None, settlement: Unbooked | None = None) -> Job:
         seconds = max(PATIENCE_SECONDS, self._client._timeout, 0 if timeout is None else checked_seconds(timeout))

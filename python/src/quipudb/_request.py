@@ -17,6 +17,7 @@ UUID7 = re.compile(r"[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}", 
 
 # A server remembers an idempotency key for at least ten minutes. The rest allows for clocks that differ.
 KEY_KNOWN_MS = 360_000
+BRIEF_MS = 600_000
 
 
 class Request:
@@ -28,6 +29,8 @@ class Request:
         self.is_in_doubt = False
         """True if an attempt may have been applied, or still may be."""
         self.idempotency_key: str | None = None
+        self.is_brief = False
+        """True if the server may forget its idempotency key after ten minutes."""
         self._read = read
 
     @property
@@ -93,7 +96,7 @@ class Once(Request):
                 self._head[-1] = encoded(cluster_ms)
             self._cluster_ms = None
         self._is_too_old = False
-        return [*self._head, *self.words]
+        return [*self._head, *([b"FOR", encoded(BRIEF_MS)] if self.is_brief else []), *self.words]
 
     def note_too_old(self) -> bool:
         self._is_too_old = self._cluster_ms is not None

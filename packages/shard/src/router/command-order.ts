@@ -2,29 +2,28 @@
  * Decides which commands of one caller have to keep their order. Usually these are the commands that name keys in the
  * same slot; `cross-shard-order.ts` makes them wait for each other. There are two exceptions:
  *
- * - Additions and commands on holds under an idempotency key need no order, except those on the same hold.
+ * - Additions under an idempotency key need no order. Nor do the calls of the SDK on different holds.
  * - Q.SETTLE, Q.RELEASE and Q.EXTEND change counters that they do not name, so the router reads the hold first. If that
  *   does not reveal the counters, the command keeps its order with all others.
  */
 import { keySlot } from "@quipu/routing";
-import { type Command, isEscrowOperation, operationsOf } from "@quipu/state";
+import { type Command, isEscrowOperation, type Operation, operationsOf } from "@quipu/state";
 import type { KnownHold } from "../transactions/hold-shares.ts";
 import { firstOrderedQueue } from "./cross-shard-order.ts";
 
 /**
- * True for additions and commands on holds under an idempotency key. A client that retries under such a key does not rely on
- * the order of its connection, so these commands do not wait for each other. Without a key they do, because each
+ * True for a transaction of additions under an idempotency key. A client that retries under such a key does not rely on
+ * the order of its connection, so these transactions do not wait for each other. Without a key they do, because each
  * reply has to include the additions before it.
+ *
+ * In a session, commands on holds count as additions: the SDK repeats a hold that an earlier release would have let in.
  */
 export function commutes(command: Command): boolean {
-  if (command.type !== "once") return false;
-  const inner = command.command;
-  if (inner.type !== "transaction") return isEscrowOperation(inner);
-  const { watches, conditions, operations } = inner;
-  return (
-    watches.length + conditions.length === 0 &&
-    operations.every((each) => each.type === "add" || isEscrowOperation(each))
-  );
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  const { watches, conditions, operations } = command.command;
+  const isOfSession = command.forgetsRefusals !== true;
+  const mayPass = (each: Operation): boolean => each.type === "add" || (isOfSession && isEscrowOperation(each));
+  return watches.length === 0 && conditions.length === 0 && operations.every(mayPass);
 }
 
 /** Returns the queues in which a command waits: its slots and, if it commutes, one for each of its holds. */

@@ -41,9 +41,13 @@ import { isNotPlanned, takeTransaction } from "./transactions.ts";
 interface OnceHeader {
   readonly id: Uint8Array;
   readonly bornAtMs: number | null;
+  readonly retentionMs: number;
   /** The words of the inner command. */
   readonly inner: CommandArguments;
 }
+
+/** Clients count on ten minutes, in which a retry outlasts a failover. */
+const retentionMsMin = 600_000;
 
 function readHeader(args: CommandArguments): OnceHeader {
   const id = keyAt(args, 1);
@@ -52,15 +56,19 @@ function readHeader(args: CommandArguments): OnceHeader {
   if (hasTime && args.length < 5) throw syntaxError();
   const bornAtMs = hasTime ? integerAt(args, 3) : timeOfUuid7(id, 0, id.length);
   if (bornAtMs !== null && bornAtMs < 0) throw new Refusal("ERR the time of an idempotency key must not be negative");
-  return { id, bornAtMs, inner: args.slice(hasTime ? 4 : 2) };
+  const start = innerStart(args);
+  const retentionMs = start > (hasTime ? 4 : 2) ? integerAt(args, start - 1) : idempotencyRetentionMs;
+  if (retentionMs < retentionMsMin || retentionMs > idempotencyRetentionMs)
+    throw new Refusal(`ERR FOR must be from ${retentionMsMin} to ${idempotencyRetentionMs} milliseconds`);
+  return { id, bornAtMs, retentionMs, inner: args.slice(start) };
 }
 
 function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
-  const { id: given, bornAtMs, inner } = readHeader(args);
+  const { id: given, bornAtMs, retentionMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
   // For users with an owner, authorizing-handler.ts adds the owner to the key.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
-  const terms = { type: "once", id, retentionMs: idempotencyRetentionMs, bornAtMs, forgetsRefusals: true } as const;
+  const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
   else if (command.type === "erase") replyWhenErased(connection, command, terms);
   else connection.submitCommand({ ...terms, command }, format, context);
@@ -68,7 +76,9 @@ function once(table: CommandTable, connection: RespConnection, args: CommandArgu
 
 /** Number of words before the inner command. */
 function innerStart(args: CommandArguments): number {
-  return args.length > 4 && isWord(args[2] as Uint8Array, "at") ? 4 : 2;
+  const after = (at: number, option: string): number =>
+    args.length > at + 2 && isWord(args[at] as Uint8Array, option) ? at + 2 : at;
+  return after(after(2, "at"), "for");
 }
 
 /**
@@ -81,14 +91,14 @@ function takesSteps(args: CommandArguments): boolean {
 }
 
 /**
- * `Q.ONCE <key> [AT ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
+ * `Q.ONCE <key> [AT ms] [FOR ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
 export function onceCommands(table: CommandTable): readonly CommandEntry[] {
   return commandRows(ownCommand, [
     {
       name: onceName,
-      syntax: "idempotency-key [AT unix-time-milliseconds] command [argument ...]",
+      syntax: "idempotency-key [AT unix-time-milliseconds] [FOR milliseconds] command [argument ...]",
       flags: ["write", "denyoom", "movablekeys"],
       movableKeys: (args) => keysOfInner(table, args, innerStart(args)),
       summary: "Run a command at most once per idempotency key",
