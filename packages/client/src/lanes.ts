@@ -33,8 +33,10 @@ export type Keys = string | readonly Key[] | typeof everyKey;
 
 /** A call on a hold that takes longer than this is probably waiting for a shard without a leader. */
 const holdLateMs = 500;
-/** The group of all calls on holds while none is late. That of transactions is 0. */
-const usualGroup = -1;
+/** With fewer calls on holds at a time, each set of leaders can afford its own steps. */
+const pooledHoldsMin = 8;
+/** The group of all calls on holds while they are pooled. That of transactions is 0. */
+const pooledGroup = -1;
 /** The number of leaders that groups of holds tell apart. */
 const groupBitsMax = 28;
 
@@ -69,6 +71,8 @@ export class Lanes {
    * again, so no later call on its hold may pass it.
    */
   readonly #sharingHolds = new Map<string, number>();
+  /** The last time at which there were enough of them to pool. */
+  #manyHoldsAtMs = -Infinity;
   /** The number of nodes that lead shards, if the client follows them. */
   #leaders = 0;
   // These are separate, so that a hold on a shard that does not answer draws no transaction into its lane.
@@ -204,10 +208,15 @@ export class Lanes {
     batch?.lane.words.raw(body);
   }
 
-  /** True if a shard may not be answering. Holds then share a lane or a batch only if they wait for the same leaders. */
-  get #areHoldsLate(): boolean {
-    const [oldestMs = Infinity] = this.#sharingHolds.values();
-    return this.clock.monotonicMs() - oldestMs > holdLateMs;
+  /**
+   * True if holds share a lane and a batch whatever their leaders are. That pays if there are many. But a shard that does
+   * not answer then holds up them all, so it ends as soon as one is late.
+   */
+  get #areHoldsPooled(): boolean {
+    const nowMs = this.clock.monotonicMs();
+    const [oldestMs = nowMs] = this.#sharingHolds.values();
+    if (this.#sharingHolds.size >= pooledHoldsMin) this.#manyHoldsAtMs = nowMs;
+    return nowMs - Math.min(oldestMs, this.#manyHoldsAtMs) <= holdLateMs;
   }
 
   /** Returns a number for the leaders of these slots. */
@@ -231,10 +240,10 @@ export class Lanes {
     const alike = operation === transaction ? this.#transactions : this.#holds;
     const coordinator = isSpread ? this.#coordinating(alike) : undefined;
     // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
-    const isApart = operation !== transaction && (!isSharer || this.#areHoldsLate);
+    const isApart = operation !== transaction && !(isSharer && this.#areHoldsPooled);
     const staysAway = coordinator !== undefined && isApart && !this.#leadsAny(coordinator, slots);
     const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
-    const group = !isSharer || operation === transaction ? 0 : isApart ? this.#groupOf(slots) : usualGroup;
+    const group = !isSharer || operation === transaction ? 0 : isApart ? this.#groupOf(slots) : pooledGroup;
     const batch = lane.batchFor(operation, words, bodyBytes, sending, group, earlier, isPatient, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && operation.isPipelined !== true && this.#lanes.length > this.#options.sessions) {

@@ -117,6 +117,16 @@ export class ModelStore {
         this.values.set(key, sum);
         return sum;
       }
+      case "Q.HOLD": {
+        // A hold of two counters. It takes its first amount at once, and a release gives back 1 of `stock`.
+        const [, , counter = "", amount = ""] = [word(), word(), word(), word()];
+        const left = this.#operation("ADD", counter, () => amount);
+        return left instanceof Error ? new Error(`${left.message}; key=${counter}&operation=0`) : [BigInt(amount), 1n];
+      }
+      case "Q.GROW":
+        return [1n];
+      case "Q.RELEASE":
+        return this.#operation("ADD", "stock", () => "1");
       case "GET":
         return present === undefined ? null : present.toString();
       case "SET":

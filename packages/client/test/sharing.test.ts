@@ -1,6 +1,6 @@
 /** Transactions of one turn that only add are sent as one. Each still fails alone, counts once and keeps its order. */
 import { type QuipuError, SeededRandom } from "@quipu/core";
-import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { type Client, type ClientOptions, connect, type Hold } from "quipudb-client";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "quipudb-client/testing";
@@ -122,4 +122,51 @@ test("timeouts end the sharing too", async () => {
   const before = batches();
   await all(move("b", "a"), move("b", "a"));
   expect(batches() - before).toBe(2);
+});
+
+const hold = (first: string, second: string): Promise<Hold> => client.hold({ [first]: -1, [second]: 1 }, { forMs: 1_000 });
+
+test("holds share one request, and one that is refused fails alone", async () => {
+  await open();
+  await all(hold("b", "a"), hold("c", "d"), hold("b", "d"));
+  expect(batches()).toBe(1);
+  const refusal = hold("stock", "a").catch((error: QuipuError) => [error.code, { ...error.refusal }]);
+  const [refused] = await all(refusal, hold("b", "a"));
+  expect([refused, cluster.store.values.get("b")]).toEqual([["OUT_OF_BOUNDS", { key: "stock" }], -3n]);
+});
+
+test("a call on a hold waits for an earlier one that may be sent again", async () => {
+  await open();
+  const job = await clock.until(hold("b", "a"));
+  const order: string[] = [];
+  const calls = [job.grow({ b: -2 }), hold("stock", "a").catch(() => undefined), job.release()];
+  await all(...calls.map((call, at) => call.then(() => order.push(`${at}`))));
+  expect(order.filter((at) => at !== "1")).toEqual(["0", "2"]);
+});
+
+test("a hold that has overtaken the release that makes room for it is sent again", async () => {
+  await open();
+  const { store } = cluster;
+  store.values.set("stock", 1n);
+  const first = await clock.until(hold("stock", "a"));
+  // The server applies them in order, so the stock comes back only with the answer to the release.
+  store.values.set("stock", -1n);
+  const released = first.release().then(() => store.values.set("stock", 1n));
+  await all(released, hold("stock", "a"));
+  expect(store.values.get("stock")).toBe(0n);
+});
+
+test("many holds share one request whatever their leaders are, until one gets no answer", async () => {
+  await open({ minHedgeDelayMs: 10_000 });
+  const many = (): Promise<unknown> => all(...Array.from({ length: 8 }, () => hold("b", "c")), hold("a", "d"));
+  await many();
+  const before = batches();
+  await many();
+  expect(batches() - before).toBe(1);
+  Object.assign(cluster.servers[0] as object, { latencyMs: 5_000 });
+  for (let count = 0; count < 8; count++) hold("b", "c").catch(() => undefined);
+  await clock.pass(600);
+  const startMs = clock.monotonicMs();
+  await clock.until(hold("a", "d"));
+  expect(clock.monotonicMs() - startMs).toBeLessThan(100);
 });

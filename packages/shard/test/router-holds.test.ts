@@ -74,6 +74,21 @@ describe.each([
     expect(caller.replies).toEqual(["0:1", "1:1", "2:1", "3:1", "4:1", "5:1"]);
   });
 
+  test.each([
+    ["in a session, only those of the same hold", undefined, [2, 1]],
+    ["under Q.ONCE, all", true, [1, 1]],
+  ] as const)("releases on one counter wait for each other: %s", async (_, forgetsRefusals, counts) => {
+    const { running, send, finish } = await world(hasReplicas, { one: "a", two: "a" });
+    const alone = (id: string, at: number): Command => ({
+      ...{ type: "once", id: text(`${at}`), retentionMs: 1_000, bornAtMs: null, ...(forgetsRefusals && { forgetsRefusals }) },
+      command: { type: "transaction", watches: [], conditions: [], atomicity: "all", operations: [release(id)] },
+    });
+    await send(...["one", "two", "one"].map(alone));
+    const first = running.length;
+    await finish();
+    expect([first, running.length]).toEqual(counts);
+  });
+
   test("all commands wait for the release of a hold that does not exist yet", async () => {
     const { caller, running, send, finish, exists } = await world(hasReplicas, { two: "b" });
     await send(add("a"), release("one"), release("two"), add("c"));

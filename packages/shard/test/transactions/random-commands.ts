@@ -110,6 +110,23 @@ export function onHoldFrom(random: Random, id: string): Operation {
   }
 }
 
+/** An all-or-nothing transaction of additions and commands on a few holds, which usually name the same counters. */
+export function jobsFrom(random: Random, holdId: string): TransactionCommand {
+  const draw = (): Operation => {
+    const job = random.below(4);
+    const name = { database, key: bytes(`${holdId}-${job}`) };
+    const amounts = keyNames.slice(job, job + 3).map((key) => ({ key: bytes(key), delta: 1 + random.below(9) }));
+    const choice = random.below(8);
+    if (choice === 0) return { type: "add", database, key: keyFrom(random), delta: random.below(9) - 4 };
+    if (choice === 1) return { type: "release", ...name, parts: 0 };
+    const step = ([undefined, "part", "grow"] as const)[random.below(3)];
+    if (choice < 5) return { type: "settle", step, ...name, amounts, counters: [], indexes: [], parts: 0 };
+    return { type: "hold", ...name, amounts, lifetimeMs: 3_600_000, owner: null, upTo: choice === 5, spread: null };
+  };
+  const operations = Array.from({ length: 1 + random.below(3) }, draw);
+  return { type: "transaction", watches: [], conditions: [], atomicity: "all", operations };
+}
+
 /** A transaction in which hashes, scripts and holds meet the other commands. */
 export function mixedFrom(random: Random, holdId: string): TransactionCommand {
   const draw = (): Operation => {

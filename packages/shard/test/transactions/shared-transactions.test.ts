@@ -1,7 +1,7 @@
-/** Scripts and additions of several clients share a transaction, and none gets another reply for that. */
+/** Scripts, additions and holds of several clients share a transaction, and none gets another reply for that. */
 import { createHash } from "node:crypto";
 import { SeededRandom } from "@quipu/core";
-import type { Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
+import type { Command, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 import { replyText } from "@quipu/state/testing";
 import { expect, test } from "vitest";
 import { Coordinator, Router } from "../../src/mod.ts";
@@ -14,6 +14,8 @@ function script(text: string, isSent = true): Operation {
   return { type: "runScript", database: 0, keys: ["a", "b"].map(bytes), args: [], hash, source };
 }
 
+let incarnation = 0;
+
 const count = script("redis.call('INCR', 'a') return redis.call('INCR', 'b')");
 
 /**
@@ -21,11 +23,12 @@ const count = script("redis.call('INCR', 'a') return redis.call('INCR', 'b')");
  * a shard has prepared.
  */
 async function runAll(
-  scripts: readonly (Operation | TransactionCommand)[],
+  scripts: readonly Command[],
   pipelined = 1,
+  given?: Awaited<ReturnType<typeof memoryShards>>,
 ): Promise<{ replies: readonly string[]; prepared: number }> {
-  const shards = await memoryShards(2);
-  const [{ clock }, random, identity] = [shards, new SeededRandom(1), { node: 1, incarnation: 1 }];
+  const shards = given ?? (await memoryShards(2));
+  const [{ clock }, random, identity] = [shards, new SeededRandom(1), { node: 1, incarnation: ++incarnation }];
   const coordinator = new Coordinator({ shards, clock, random, identity, protocol: "two" });
   const router = new Router({ shards, transactions: coordinator, clock });
   const replies = scripts.map(() => "");
@@ -91,4 +94,36 @@ test.each(["all", "each"] as const)("the additions of one turn share their steps
 test("a transaction that is refused costs the others of its turn nothing", async () => {
   const [good, bad] = [additions("all", 1), additions("all", 2n ** 62n, 2n ** 62n)];
   expect((await runAll([good, good, bad, good])).replies).toEqual(["1", "2", "OVERFLOW", "3"]);
+});
+
+const amountsOf = (toA: bigint | number) => [
+  { key: bytes("b"), delta: 1 },
+  { key: bytes("a"), delta: toA },
+];
+const job = (at: number) => ({ database: 0, key: bytes(`job{b}${at}`) });
+
+function hold(at: number, toA: bigint | number = 1): Operation {
+  const terms = { lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
+  return { type: "hold", ...job(at), amounts: amountsOf(toA), ...terms };
+}
+
+function settle(at: number, toA: bigint | number = 1): Operation {
+  return { type: "settle", ...job(at), amounts: amountsOf(toA), counters: [], indexes: [], parts: 0 };
+}
+
+test("the holds of one turn share their steps, and so do their settlements", async () => {
+  const shards = await memoryShards(2);
+  const all = Array.from({ length: 20 }, (_, at) => at);
+  const opened = await runAll(all.map((at) => hold(at)), 1, shards);
+  expect(opened).toEqual({ replies: all.map(() => "1"), prepared: 2 });
+  const settled = await runAll(all.map((at) => settle(at)), 1, shards);
+  expect(settled).toEqual({ replies: all.map(() => "SETTLED"), prepared: 4 });
+});
+
+test("a hold that is refused or repeated costs the others of its turn nothing", async () => {
+  const shards = await memoryShards(2);
+  const opened = await runAll([hold(0), hold(1), hold(2, 2n ** 63n - 1n), hold(3), hold(1), hold(0)], 1, shards);
+  expect(opened.replies).toEqual(["1", "1", "OVERFLOW", "1", "1", "1"]);
+  const settled = await runAll([settle(0), settle(1, -1), settle(2), settle(3)], 1, shards);
+  expect(settled.replies).toEqual(["SETTLED", "INVALID_ARGUMENT", "NO_HOLD", "SETTLED"]);
 });

@@ -31,6 +31,8 @@ export interface RecordHistoryOptions {
   readonly machine?: MachineOptions;
   /** The checker that the shards of a cluster share. */
   readonly commitTimes?: CommitTimes;
+  /** Called with the state after each record. */
+  readonly onRecord?: (state: CounterMachine) => void;
   /** Called when a record has split the shard, with the initial state of the split child. */
   readonly onSplit?: (child: number, state: CounterMachine) => void;
   /** Called when a record has given the shard the slots of another one. Returns the history of that one. */
@@ -42,6 +44,7 @@ export class RecordHistory {
   protected reference: CounterMachine;
   readonly #records = new Map<number, KnownRecord>();
   readonly #latestStampMs: () => number;
+  readonly #onRecord: RecordHistoryOptions["onRecord"];
   readonly #onSplit: RecordHistoryOptions["onSplit"];
   readonly #onMerge: RecordHistoryOptions["onMerge"];
   readonly #commitTimes: CommitTimes | undefined;
@@ -55,9 +58,10 @@ export class RecordHistory {
   /** Shards that were split off, with the position of the record that did it. */
   readonly #children: { readonly child: number; readonly at: number }[] = [];
 
-  constructor({ latestStampMs, machine = {}, commitTimes, onSplit, onMerge }: RecordHistoryOptions) {
+  constructor({ latestStampMs, machine = {}, commitTimes, onRecord, onSplit, onMerge }: RecordHistoryOptions) {
     this.#latestStampMs = latestStampMs;
     this.#commitTimes = commitTimes;
+    this.#onRecord = onRecord;
     this.#onSplit = onSplit;
     this.#onMerge = onMerge;
     this.reference = new CounterMachine(machine);
@@ -154,6 +158,7 @@ export class RecordHistory {
       () => `record ${lsn} is stamped ${header.stampMs}, later than any clock: ${this.#latestStampMs()}`,
     );
     this.replay(lsn, bytes, header);
+    this.#onRecord?.(this.reference);
     const { stateSplit, appliedMerge, isFrozen } = this.reference;
     if (appliedMerge !== undefined && isFrozen) this.#frozenAtMs = this.logTimeMs;
     if (appliedMerge !== undefined && !isFrozen && this.#onMerge !== undefined) {

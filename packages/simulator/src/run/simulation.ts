@@ -3,6 +3,7 @@
  * and then heals ({@link Healing}). This file connects the workload, the faults and the checks.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
+import { holdsSharingCounter } from "@quipu/state/testing";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalFailpoint } from "@quipu/log";
 import { SimulatedArchive } from "../cluster/archive-location.ts";
@@ -487,6 +488,11 @@ export class ClusterSimulation {
       ...this.#stamps,
       machine: { idempotencyRefusalRetentionMs: this.#swarm.refusalRetentionMs },
       commitTimes: this.#commitTimes,
+      onRecord: (state) => {
+        const holds = holdsSharingCounter(state);
+        if (holds > 0) this.#effects.countOnce("hold in escrow");
+        if (holds > 1) this.#effects.countOnce("holds shared a counter in escrow");
+      },
       onMerge: (source) => {
         this.#effects.count("shards merged");
         return this.#histories[source] as RecordHistory;

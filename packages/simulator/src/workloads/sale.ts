@@ -52,14 +52,19 @@ export class SaleWorkload implements MixedWorkload {
     }
   }
 
-  /** Runs one buyer or one audit. */
+  /** Runs one audit, or a few buyers at the same time. */
   async step(): Promise<void> {
     if (this.#random.chance(1, 8)) return await this.#audit();
+    await Promise.all(Array.from({ length: 1 + this.#random.below(3) }, () => this.#buy()));
+  }
+
+  async #buy(): Promise<void> {
     const hold = this.#newHold();
     if (!(await this.#hold(hold))) return;
     await this.#asker.pause(2 * hold.lifetimeMs * 1_000);
     const choice = this.#random.below(10);
-    if (choice < 6) await this.#pay(hold);
+    if (choice < 2) await this.#pay(await this.#wantMore(hold));
+    else if (choice < 6) await this.#pay(hold);
     else if (choice < 8) await this.#giveUp(hold);
   }
 
@@ -67,6 +72,7 @@ export class SaleWorkload implements MixedWorkload {
     const random = this.#random;
     const first = random.below(rows);
     const chosen = random.chance(1, 2) ? [first] : [first, (first + 1) % rows];
+    const seats = chosen.map((row) => ({ key: this.#rows[row] as Uint8Array, delta: -1 - random.below(3) }));
     return {
       type: "hold",
       database: 0,
@@ -74,7 +80,7 @@ export class SaleWorkload implements MixedWorkload {
       lifetimeMs: [10, 100, 1_000][random.below(3)] as number,
       owner: null,
       upTo: false,
-      amounts: chosen.map((row) => ({ key: this.#rows[row] as Uint8Array, delta: -1 - random.below(3) })),
+      amounts: random.chance(2, 3) ? withSold(seats) : seats,
       spread: null,
     };
   }
@@ -99,9 +105,19 @@ export class SaleWorkload implements MixedWorkload {
     }
   }
 
-  async #pay({ database, key, amounts }: Hold): Promise<void> {
-    const count = amounts.reduce((sum, { delta }) => sum - Number(delta), 0);
-    const booked = [...amounts, { key: sold, delta: count }];
+  /** Returns the hold with one more seat of each row. It may have grown, or else its settlement takes the excess. */
+  async #wantMore(hold: Hold): Promise<Hold> {
+    const { database, key } = hold;
+    const amounts = seatsOf(hold).map((each) => ({ key: each.key, delta: Number(each.delta) - 1 }));
+    const growth = { type: "settle", step: "grow", database, key, amounts, counters: [], indexes: [], parts: 0 } as const;
+    if (this.#random.chance(1, 2)) await this.#asker.insist(growth, ...tooLate);
+    return { ...hold, amounts };
+  }
+
+  async #pay(hold: Hold): Promise<void> {
+    const { database, key } = hold;
+    const amounts = seatsOf(hold);
+    const booked = withSold(amounts);
     const settle = { type: "settle", database, key, amounts: booked, counters: [], indexes: [], parts: 0 } as const;
     const outcome = await this.#asker.askUntilKnown(`pay${nameOf(key)}`, settle);
     if (isTooLate(outcome)) return;
@@ -152,6 +168,14 @@ export class SaleWorkload implements MixedWorkload {
       () => `${valueOf(sold)} seats were counted as sold, not ${total}`,
     );
   }
+}
+
+function seatsOf({ amounts }: Hold): Hold["amounts"] {
+  return amounts.filter(({ key }) => key !== sold);
+}
+
+function withSold(seats: Hold["amounts"]): Hold["amounts"] {
+  return [...seats, { key: sold, delta: seats.reduce((sum, { delta }) => sum - Number(delta), 0) }];
 }
 
 function isTooLate(outcome: OutcomeValue): boolean {

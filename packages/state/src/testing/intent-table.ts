@@ -9,6 +9,18 @@ export function intentLines(machine: CounterMachine): readonly string[] {
   return [intents.everything, ...intents.all()].map(lineOf).sort();
 }
 
+/** Returns the highest number of prepared commands on holds that share one counter. */
+export function holdsSharingCounter(machine: CounterMachine): number {
+  const counts = new Map<string, number>();
+  for (const { slots } of machine["state"].branches.all()) {
+    for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
+      const text = keyText(database, key);
+      if (mode === "held") counts.set(text, (counts.get(text) ?? 0) + 1);
+    }
+  }
+  return Math.max(0, ...counts.values());
+}
+
 function lineOf(intent: KeyIntents): string {
   const words = [
     intent.id < 0 ? "everything" : keyText(intent.database, intent.key),

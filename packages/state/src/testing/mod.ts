@@ -17,6 +17,6 @@ export {
   type StoredEntry,
   type StoredKey,
 } from "./stored-entries.ts";
-export { intentLines } from "./intent-table.ts";
+export { holdsSharingCounter, intentLines } from "./intent-table.ts";
 export { sha1 } from "../scripts/sha1.ts";
 export { storeKeyPrefixes } from "./store-keys.ts";

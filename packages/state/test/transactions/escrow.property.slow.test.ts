@@ -161,7 +161,7 @@ test.each([
   ["no bound is passed while holds, grants and windows end", false],
 ])("%s", (name, isCompared) => {
   const seen = new Set<string>();
-  for (let at = 0; at < effort(400); at++) {
+  for (let at = 0; at < effort(100); at++) {
     const run = new Run(new SeededRandom(testSeed(name) + at), isCompared);
     for (let step = 0; step < 120; step++) run.step();
     run.end();

@@ -7,6 +7,7 @@ import { scriptOf } from "../../src/testing/scripts.ts";
 import { bytes, type Plain } from "../bench.ts";
 import { erase, windowsOf, withUsage } from "../support/book-bench.ts";
 import { hold, release, settle } from "../support/hold-commands.ts";
+import { inEscrow, opening, tagged } from "./escrow-bench.ts";
 import { add, decide, finish, get, id, prepare, set, ShardBench, workOf } from "./shard-bench.ts";
 
 const slotOf = (key: string): number => keySlot(bytes(key));
@@ -45,6 +46,15 @@ test("a prepared branch is in both halves, and each has to finish its own", () =
   expect([shard.get("a"), child.get("b")]).toEqual(["3", "8"]);
   for (const { machine } of [shard, child])
     expect([machine.keysWithIntents, machine.hasTransactions]).toEqual([0, false]);
+});
+
+test("a hold in escrow leaves with its counters", () => {
+  const shard = new ShardBench();
+  shard.step(inEscrow(1, add("a", 2), opening("job", { b: 3 })));
+  const child = split(shard, tagged("job"));
+  expect([shard.machine.keysWithIntents, child.machine.keysWithIntents]).toEqual([1, 2]);
+  expect(child.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ index: 1 }] });
+  expect(child.run(settle(tagged("job")))).toEqual(["SETTLED", "3"]);
 });
 
 test("several additions to one counter leave together", () => {
