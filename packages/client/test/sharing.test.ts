@@ -124,7 +124,8 @@ test("timeouts end the sharing too", async () => {
   expect(batches() - before).toBe(2);
 });
 
-const hold = (first: string, second: string): Promise<Hold> => client.hold({ [first]: -1, [second]: 1 }, { forMs: 1_000 });
+const hold = (first: string, second: string): Promise<Hold> =>
+  client.hold({ [first]: -1, [second]: 1 }, { forMs: 1_000 });
 
 test("holds share one request, and one that is refused fails alone", async () => {
   await open();

@@ -65,6 +65,19 @@ describe("Q.ONCE", () => {
     expect(await caller.ask(`Q.ONCE k AT ${Date.now()} INCR a`)).toBe(":1\r\n");
   });
 
+  test("FOR shortens the retention, down to ten minutes", async () => {
+    const caller = await connected();
+    const anHourAgo = Date.now() - 3_600_000;
+    expect(await caller.ask(`Q.ONCE k AT ${anHourAgo} FOR 600000 INCR a`)).toMatch(/^-IDEMPOTENCYEXPIRED /);
+    for (const terms of ["FOR 600000", "FOR 600000", ""])
+      expect(await caller.ask(`Q.ONCE k ${terms} INCR a`)).toBe(":1\r\n");
+    for (const ms of [599_999, 86_400_001])
+      expect(await caller.ask(`Q.ONCE l FOR ${ms} INCR a`)).toBe(
+        "-ERR FOR must be from 600000 to 86400000 milliseconds\r\n",
+      );
+    expect(await caller.ask("COMMAND GETKEYS Q.ONCE id AT 5 FOR 600000 INCR a")).toBe("*1\r\n$1\r\na\r\n");
+  });
+
   test("refuses unsupported commands with a reason", async () => {
     const caller = await connected();
     expect(await caller.ask("Q.ONCE k PING")).toBe("-ERR Q.ONCE cannot run 'ping'\r\n");

@@ -80,7 +80,13 @@ describe.each([
   ] as const)("releases on one counter wait for each other: %s", async (_, forgetsRefusals, counts) => {
     const { running, send, finish } = await world(hasReplicas, { one: "a", two: "a" });
     const alone = (id: string, at: number): Command => ({
-      ...{ type: "once", id: text(`${at}`), retentionMs: 1_000, bornAtMs: null, ...(forgetsRefusals && { forgetsRefusals }) },
+      ...{
+        type: "once",
+        id: text(`${at}`),
+        retentionMs: 1_000,
+        bornAtMs: null,
+        ...(forgetsRefusals && { forgetsRefusals }),
+      },
       command: { type: "transaction", watches: [], conditions: [], atomicity: "all", operations: [release(id)] },
     });
     await send(...["one", "two", "one"].map(alone));

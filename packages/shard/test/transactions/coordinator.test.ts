@@ -7,7 +7,16 @@ import { commandText, sha1 } from "@quipu/state/testing";
 import { describe as suite, expect, test } from "vitest";
 import { Coordinator } from "../../src/mod.ts";
 import { describe, RecordingCaller } from "../../src/testing/recording-caller.ts";
-import { boundFrom, bytes, compoundFrom, jobsFrom, keyNames, mixedFrom, onHoldFrom, transactionFrom } from "./random-commands.ts";
+import {
+  boundFrom,
+  bytes,
+  compoundFrom,
+  jobsFrom,
+  keyNames,
+  mixedFrom,
+  onHoldFrom,
+  transactionFrom,
+} from "./random-commands.ts";
 import { type TestShards, testShards } from "./test-shards.ts";
 
 const seeds = Array.from({ length: effort(12) }, (_, at) => at + 1);
@@ -100,7 +109,17 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     const [one, several] = [testShards(1), new World(protocol)];
     for (let step = 0; step < 200; step++) {
       const holdId = `hold-${step >> 4}`;
-      const kinds = [compoundFrom, transactionFrom, mixedFrom, mixedFrom, mixedFrom, onHoldFrom, jobsFrom, jobsFrom, boundFrom];
+      const kinds = [
+        compoundFrom,
+        transactionFrom,
+        mixedFrom,
+        mixedFrom,
+        mixedFrom,
+        onHoldFrom,
+        jobsFrom,
+        jobsFrom,
+        boundFrom,
+      ];
       const inner = kinds[random.below(kinds.length)]?.(random, holdId) as Operation;
       const once = { type: "once", id: bytes(`${step}`), retentionMs: 60_000, bornAtMs: null, command: inner } as const;
       const command = random.chance(1, 4) ? once : inner;

@@ -114,9 +114,17 @@ function settle(at: number, toA: bigint | number = 1): Operation {
 test("the holds of one turn share their steps, and so do their settlements", async () => {
   const shards = await memoryShards(2);
   const all = Array.from({ length: 20 }, (_, at) => at);
-  const opened = await runAll(all.map((at) => hold(at)), 1, shards);
+  const opened = await runAll(
+    all.map((at) => hold(at)),
+    1,
+    shards,
+  );
   expect(opened).toEqual({ replies: all.map(() => "1"), prepared: 2 });
-  const settled = await runAll(all.map((at) => settle(at)), 1, shards);
+  const settled = await runAll(
+    all.map((at) => settle(at)),
+    1,
+    shards,
+  );
   expect(settled).toEqual({ replies: all.map(() => "SETTLED"), prepared: 4 });
 });
 

@@ -109,7 +109,16 @@ export class SaleWorkload implements MixedWorkload {
   async #wantMore(hold: Hold): Promise<Hold> {
     const { database, key } = hold;
     const amounts = seatsOf(hold).map((each) => ({ key: each.key, delta: Number(each.delta) - 1 }));
-    const growth = { type: "settle", step: "grow", database, key, amounts, counters: [], indexes: [], parts: 0 } as const;
+    const growth = {
+      type: "settle",
+      step: "grow",
+      database,
+      key,
+      amounts,
+      counters: [],
+      indexes: [],
+      parts: 0,
+    } as const;
     if (this.#random.chance(1, 2)) await this.#asker.insist(growth, ...tooLate);
     return { ...hold, amounts };
   }

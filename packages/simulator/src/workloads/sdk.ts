@@ -175,7 +175,8 @@ export class SdkWorkload implements MixedWorkload {
       call.sentTo.get(counter)?.push(node);
       if (call.isTransaction && !call.isJob) transactions.add(call);
     }
-    if (request.split(/Q\.HOLD\r|Q\.SETTLE/).length > 2 && request.includes("TXN")) this.#options.effects.count("SDK holds shared");
+    if (request.split(/Q\.HOLD\r|Q\.SETTLE/).length > 2 && request.includes("TXN"))
+      this.#options.effects.count("SDK holds shared");
     const isShared = transactions.size > 1;
     if (isShared) this.#options.effects.count("SDK transactions shared");
     for (const call of transactions) {

@@ -31,7 +31,12 @@ test("holds, growths, settlements, releases and additions on one counter do not 
   const work = workOf([opening("primary", { a: 2 })], { isInEscrow: true });
   expect(shard.step(decide(9, [], { work }))).toMatchObject({ type: "committed" });
   shard = shard.restored();
-  expect([4, 2, 3, 1].map((each) => commit(shard, each))).toEqual([["1"], [["SETTLED", "3"]], [["OPEN", "2"]], [["2"]]]);
+  expect([4, 2, 3, 1].map((each) => commit(shard, each))).toEqual([
+    ["1"],
+    [["SETTLED", "3"]],
+    [["OPEN", "2"]],
+    [["2"]],
+  ]);
   expect(shard.read({ type: "available", database: 0, keys: [bytes(tagged("a"))] })).toEqual(["3"]);
   expect([shard.run(add(tagged("a"), 2)), shard.run(add(tagged("a"), 1))]).toEqual(["OUT_OF_BOUNDS", "4"]);
 });
