@@ -119,7 +119,7 @@ export class ModelStore {
       }
       case "Q.HOLD": {
         // A hold of two counters. It takes its first amount at once, and a release gives back 1 of `stock`.
-        const [, , counter = "", amount = ""] = [word(), word(), word(), word()];
+        const [, , counter, amount] = [word(), word(), word(), word()];
         const left = this.#operation("ADD", counter, () => amount);
         return left instanceof Error ? new Error(`${left.message}; key=${counter}&operation=0`) : [BigInt(amount), 1n];
       }

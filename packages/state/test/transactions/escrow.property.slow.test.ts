@@ -8,6 +8,7 @@ import { expect, test } from "vitest";
 import type { Operation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
 import { intentLines } from "../../src/testing/intent-table.ts";
+import { textOf } from "../../src/testing/text.ts";
 import { bytes, type Plain } from "../bench.ts";
 import { grant, windowRule } from "../support/hold-commands.ts";
 import { counters, inEscrow, opening, releasing, settling, tagged, type Totals } from "./escrow-bench.ts";
@@ -28,6 +29,7 @@ class Run {
   /** By record: what to do with the reply to a command that waits. */
   readonly #waiting = new Map<number, (reply: Plain) => void>();
   readonly #held = new Map<string, readonly string[]>();
+  readonly #opened: string[] = [];
   #number = 0;
 
   constructor(random: Random, isCompared: boolean) {
@@ -49,7 +51,7 @@ class Run {
     else if (choice < 14) this.#finish([...this.#prepared.keys()][random.below(this.#prepared.size + 1)]);
     else if (choice < 16) this.#plain(this.#operation());
     else if (choice < 17) this.#plain(grant(tagged("c"), `g${++this.#number}`, 15, this.#shard.timeMs + 60));
-    else if (choice < 18) this.#restart();
+    else if (choice < 18 && random.chance(1, 3)) this.#restart();
     else this.#wait(random.below(30));
     for (const key of ["a", "c", "w"]) {
       const [left] = this.#shard.read({ type: "available", database: 0, keys: [bytes(tagged(key))] }) as Plain[];
@@ -80,7 +82,7 @@ class Run {
       const terms = { upTo: random.chance(1, 5), lifetimeMs: random.chance(1, 4) ? 20 : 150 };
       return opening(id, this.#totals(keys, 1, 5), terms);
     }
-    const id = `h${this.#held.size - 1 - random.below(4)}`;
+    const id = this.#opened.at(-1 - random.below(3)) ?? "none";
     if (choice === 5) return releasing(id);
     const totals = this.#totals(this.#held.get(id) ?? ["a"], 0, 8);
     return settling(id, choice === 6 ? null : totals, choice < 9 ? undefined : choice < 11 ? "grow" : "part");
@@ -135,6 +137,8 @@ class Run {
 
   /** `outcomes` has one for each operation, or only the error. */
   #compare(operations: readonly Operation[], outcomes: readonly Plain[]): void {
+    for (const each of Array.isArray(outcomes[0]) ? operations : [])
+      if (each.type === "hold") this.#opened.push(textOf(each.key).replace(tagged(""), ""));
     if (!this.#isCompared) return;
     const isFinal = operations[0]?.type === "adoptRules";
     const atomicity = isFinal ? "each" : "all";
@@ -161,7 +165,7 @@ test.each([
   ["no bound is passed while holds, grants and windows end", false],
 ])("%s", (name, isCompared) => {
   const seen = new Set<string>();
-  for (let at = 0; at < effort(100); at++) {
+  for (let at = 0; at < effort(150); at++) {
     const run = new Run(new SeededRandom(testSeed(name) + at), isCompared);
     for (let step = 0; step < 120; step++) run.step();
     run.end();
