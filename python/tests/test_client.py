@@ -343,7 +343,7 @@ class Retries(unittest.TestCase):
             with quipu.hold({"t:brief": 1}, seconds=600) as job:
                 job.settle()
             with quipu.hold({"t:brief": 1}, seconds=600) as job:
-                job.settle(idempotency_key="of the caller")
+                job.settle(idempotency_key=uuid.uuid4().hex)
             with quipu.hold({"t:brief": 1}, seconds=600) as job:
                 job.release()
         ends = [b"FOR\r\n$6\r\n600000" in each for each in proxy.requests if b"Q.ONCE" in each]
