@@ -28,6 +28,7 @@ const others = [
   "clients.md",
   "files.md",
   "history.md",
+  "plans.md",
   "recount.md",
   "testing.md",
 ];
