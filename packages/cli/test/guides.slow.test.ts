@@ -2,10 +2,9 @@
  * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
  * differ, but have the same format.
  */
-import { execFile } from "node:child_process";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { format, promisify } from "node:util";
+import { format } from "node:util";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ReplyError, type ReplyValue, RespReplyParser } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -185,37 +184,18 @@ describe("the SDK's examples, as a user with prefixes on five shards", () => {
   });
 });
 
-describe("the programs of the guide to budgets print what it says, as a user with prefixes on five shards", () => {
+test("the program of the guide to budgets prints what it says, as a user with prefixes on five shards", async () => {
   const page = readFileSync(path.join(directory, "budgets.md"), "utf8");
-  const programIn = (language: string): string =>
-    [...page.matchAll(new RegExp(`^\`\`\`${language}\\n(.*?)^\`\`\``, "gms"))].map(([, block]) => block).join("");
-
-  /** Returns the address of the user, and a client of the admin. */
-  async function open(): Promise<{ readonly address: string; readonly admin: Client }> {
-    const { port, token, adminToken } = await openSecuredShards(prefixesIn(page), new NoonClock(), ["credit:", "use:"]);
-    const admin = await connect(`quipu://:${adminToken}@127.0.0.1:${port}`);
-    afterTest(() => admin.close());
-    return { address: `quipu://shop:${token}@127.0.0.1:${port}`, admin };
-  }
-
-  test("TypeScript", async () => {
-    const [{ address, admin }, program, printed] = [await open(), programIn("ts"), [] as string[]];
-    const client = Object.assign(await connect(address), { setRule: admin.setRule.bind(admin) });
-    afterTest(() => client.close());
-    const console = { log: (...values: readonly unknown[]) => printed.push(format(...values)) };
-    await runProgram(program, { console, QuipuError, connect: () => client });
-    const comments = program.matchAll(/^(?:.*console\.log.*; )?\/\/ (.*)$/gm);
-    expect(printed).toEqual([...comments].map(([, line]) => line));
-  });
-
-  const hasRedisPy = existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
-  test.runIf(hasRedisPy || process.env["CI"] !== undefined)("Python", async () => {
-    const { address, admin } = await open();
-    await admin.setRule("credit:", { min: 0 });
-    await admin.setRule("use:", { every: "month", keep: 13 });
-    const program = programIn("python").replace("quipu://127.0.0.1:7379", address);
-    const env = { PYTHONPATH: path.resolve(directory, "../../python/src") };
-    const { stdout } = await promisify(execFile)("/usr/bin/python3", ["-B", "-c", program], { env });
-    expect(stdout).toBe([...program.matchAll(/ # (.*\n)/g)].map(([, line]) => line).join(""));
-  });
+  const program = [...page.matchAll(/^```ts\n(.*?)^```/gms)].map(([, block]) => block).join("");
+  const { port, token, adminToken } = await openSecuredShards(prefixesIn(page), new NoonClock(), ["credit:", "use:"]);
+  const admin = await connect(`quipu://:${adminToken}@127.0.0.1:${port}`);
+  afterTest(() => admin.close());
+  const user = await connect(`quipu://shop:${token}@127.0.0.1:${port}`);
+  const client = Object.assign(user, { setRule: admin.setRule.bind(admin) });
+  afterTest(() => client.close());
+  const printed: string[] = [];
+  const console = { log: (...values: readonly unknown[]) => printed.push(format(...values)) };
+  await runProgram(program, { console, QuipuError, connect: () => client });
+  const comments = program.matchAll(/^(?:.*console\.log.*; )?\/\/ (.*)$/gm);
+  expect(printed).toEqual([...comments].map(([, line]) => line));
 });

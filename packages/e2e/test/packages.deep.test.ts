@@ -95,8 +95,12 @@ function redisCli(database: number, line: string): Promise<string> {
   return run("redis-cli", ["--no-raw", "-p", String(server.respPort), "-n", String(database), ...words]);
 }
 
-test("the first example in README.md gives the replies that it shows", async () => {
-  const steps = [...(examples("README.md", "sh")[0] ?? "").matchAll(/^redis-cli -p 7379 (.*?) +# (\w+)/gm)];
+test("the Redis example in README.md gives the replies that it shows", async () => {
+  const steps = [
+    ...examples("README.md", "sh")
+      .join("")
+      .matchAll(/^redis-cli -p 7379 (.*?) +# (\w+)/gm),
+  ];
   expect(steps).toHaveLength(6);
   for (const [, command = "", reply = ""] of steps) {
     const shown = (await run("redis-cli", ["-p", String(server.respPort), ...command.split(" ")])).trim();
@@ -122,9 +126,9 @@ test("the Redis sessions in docs/reference/resp.md give the replies that they sh
 
 test("the TypeScript and curl examples of the README and the tutorial run", async () => {
   for (const [index, source] of examples("README.md", "ts").entries()) await runTypeScript(`readme-${index}`, source);
-  const [sell = ""] = examples("docs/tutorial.md", "js");
-  await redisCli(0, "MSET stock:shirt 6 stock:cap 1");
-  expect(await runTypeScript("sell", sell)).toBe("shirt: 5 left\ncap: 0 left\n");
+  // In another database, because other examples set rules under the prefix of the plans.
+  const plans = examples("README.md", "js").join("").replace(":7379", ":7379/6");
+  expect(await runTypeScript("plans", plans)).toBe("200 402\n1000n 200n\n");
   const commands = examples("docs/tutorial.md", "sh").filter((block) => block.startsWith("curl "));
   expect(commands.length).toBeGreaterThan(0);
   for (const block of commands) expect(await run("sh", ["-ec", atServer(block)])).toMatch(/"value":"\d+"/);

@@ -71,7 +71,15 @@ test.skipIf(!hasRedis())("from the plans file to the invoice, in each language",
   expect(await run("/usr/bin/python3", "-B", "-c", python)).toBe(outputOf(python));
 });
 
-test("its unit test passes", { timeout }, async () => {
+test("the README's example prints what it says", { timeout }, async () => {
+  const { respPort } = await openSecured();
+  const program = blocksIn(readFileSync(path.join(repository, "README.md"), "utf8"), "js").join("");
+  // With the database in the address, as packages.deep.test.ts runs it.
+  save("example.mjs", program.replace("127.0.0.1:7379", `:${adminSecret}@127.0.0.1:${respPort}/6`));
+  expect(await run(process.execPath, "example.mjs")).toBe(outputOf(program));
+});
+
+test("the guide's unit test passes", { timeout }, async () => {
   save("plans.test.ts", blocksIn(page, "ts").filter(isUnitTest).join(""));
   const words = ["node_modules/vitest/vitest.mjs", "run", "--no-color", "--no-cache", "--testTimeout=60000"];
   expect(await run(process.execPath, ...words)).toContain("1 passed (1)");

@@ -19,7 +19,8 @@ test.skipIf(!hasRedis())("the tutorial works as written", { timeout: 120_000 }, 
   const [installation, ...blocks] = blocksIn(page, "sh");
   expect(installation).toContain("npm install");
   symlinkSync(path.join(repository, "node_modules"), path.join(directory, "node_modules"));
-  writeFileSync(path.join(directory, "sell.mjs"), blocksIn(page, "js").join(""));
+  writeFileSync(path.join(directory, "ask.mjs"), blocksIn(page, "js").join(""));
+  writeFileSync(path.join(directory, "plans.yaml"), blocksIn(page, "yaml").join(""));
 
   const type = openShell(directory, {
     QUIPU_RESP_PORT: respPort,
