@@ -52,6 +52,15 @@ test.each([
   expect(shard.takeResumed().map(([, outcome]) => outcome)).toEqual([reply]);
 });
 
+test.each([undefined, "part", "grow"] as const)("what exceeds the hold is reserved: step %s", (step) => {
+  const shard = withQuota();
+  shard.run(opening("x", { a: 1 }));
+  shard.step(inEscrow(1, settling("x", { a: 8 }, step)));
+  expect([shard.run(add(tagged("a"), 2)), shard.run(add(tagged("a"), 1))]).toEqual(["2", "waits"]);
+  commit(shard, 1);
+  expect(shard.takeResumed().map(([, outcome]) => outcome)).toEqual([["OUT_OF_BOUNDS"]]);
+});
+
 test("at feature level 2, a hold is refused without waiting, and no work is in escrow", () => {
   const shard = new ShardBench();
   shard.level = 2;
