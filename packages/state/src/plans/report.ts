@@ -162,17 +162,12 @@ export function bookChange(
 /** A request that was canceled starts no window. */
 export function closeUnusedWindows({ state }: Account, gauges: readonly Gauge[]): void {
   const { counters, lsn, index } = state;
-  for (const { counter, beyond } of gauges) {
-    const readings = beyond === undefined ? [counter] : [counter, beyond.paid, beyond.debt];
-    const isUnused = readings.every(
-      ({ id, value }) => id < 0 || (value === 0 && counters.held.holds(id) === 0 && !state.hasIntent(id)),
-    );
-    if (counter.rule.window?.fromFirstUse !== true || !isUnused) continue;
-    for (const reading of readings) {
-      if (reading.id < 0) continue;
-      counters.remove(reading.id, lsn, index);
-      reading.id = -1;
-      reading.endMs = 0;
-    }
+  for (const { counter } of gauges) {
+    const { id, value, rule } = counter;
+    if (rule.window?.fromFirstUse !== true || id < 0 || value !== 0) continue;
+    if (counters.held.holds(id) > 0 || state.hasIntent(id)) continue;
+    counters.remove(id, lsn, index);
+    counter.id = -1;
+    counter.endMs = 0;
   }
 }

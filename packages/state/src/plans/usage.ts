@@ -72,8 +72,10 @@ function bookAllowance(account: Account, gauge: Gauge, beyond: Beyond, amount: n
     spend(account, credit, rest, drawn);
     beyond.reserve = { ...reserve, portions };
   }
-  addToPart(account, counter, beyond.paid, paid);
-  addToPart(account, counter, beyond.debt, rest - paid);
+  // The included part stands for the period, also if it is 0.
+  if (counter.period === undefined) account.ensure(counter);
+  account.add(beyond.paid, paid);
+  account.add(beyond.debt, rest - paid);
 }
 
 /** Returns the part of the credit that ended grants keep for holds, and that these portions cannot spend. */
@@ -91,16 +93,6 @@ function spend(account: Account, credit: Reading, amount: number, drawn: readonl
   const grants = spendsEnded ? counters.grants.afterSettling(id, -amount, drawn) : undefined;
   account.add(credit, -amount);
   if (grants !== undefined) counters.setGrants(id, grants);
-}
-
-/** The parts of a period end together, also if its window has begun at first use. */
-function addToPart(account: Account, included: Reading, part: Reading, amount: number): void {
-  if (amount > 0 && part.id < 0 && part.period === undefined) {
-    account.ensure(included);
-    const id = account.ensure(part);
-    if (included.endMs > 0 && part.endMs !== included.endMs) account.state.counters.setExpiry(id, included.endMs);
-  }
-  account.add(part, amount);
 }
 
 /** Gives a rate back what a pass has booked and not used, less all that has drained since. */

@@ -35,9 +35,12 @@ export function isKept(
 
 /** Returns the open holds that have something of the counter that was born with this number. */
 export function holdsIn(state: ModelState, key: string, born: number | undefined): readonly ModelHold[] {
-  const isIn = (portion: ModelPortion): boolean => portion.born === born && portion.delta !== 0n;
+  const isIn = (hold: ModelHold, portion: ModelPortion): boolean =>
+    portion.born === born && (portion.delta !== 0n || hold.isOfPlan === true);
   return [...state.holds.values()].filter(
-    (hold) => hold.state === "open" && hold.amounts.some((amount) => amount.key === key && amount.portions.some(isIn)),
+    (hold) =>
+      hold.state === "open" &&
+      hold.amounts.some((amount) => amount.key === key && amount.portions.some((each) => isIn(hold, each))),
   );
 }
 

@@ -15,6 +15,7 @@ import { endCounter, historyOf, holdsIn, isKept } from "./model-books.ts";
 import { receiptOf } from "./model-grants.ts";
 import { heldIn } from "./model-held.ts";
 import { info } from "./model-holds.ts";
+import { plannedLimit } from "./model-plans.ts";
 import { ruled } from "./model-rules.ts";
 import { belongsTo, type ModelState, namesIn, prefixOf, tagOf } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, text } from "./replies.ts";
@@ -45,7 +46,9 @@ function rulesOf(
   );
   return [prefixOf(name), ...longer]
     .flatMap((prefix) => {
-      const window = ruled(state.rules, database, prefix, "window");
+      const window =
+        plannedLimit(state, database, prefix)?.followsPeriod !== false &&
+        ruled(state.rules, database, prefix, "window");
       return window && window.fromFirstUse !== true
         ? { prefix, window, keep: state.keepOf(database, prefix) ?? 0 }
         : [];
@@ -192,10 +195,12 @@ function refusalOfErasing(state: ModelState, database: number, name: string): Ex
   const open = [...state.holds.values()].filter((hold) => hold.state === "open" && hold.database === database);
   // A hold counts for each counter that it has something of, and once if it has booked all. A flush ends what it has under a name.
   const held = open
-    .flatMap(({ amounts }) => amounts.filter(({ key }) => belongsTo(name, key)))
+    .flatMap(({ amounts, isOfPlan }) =>
+      amounts.filter(({ key }) => belongsTo(name, key)).map((each) => ({ ...each, isOfPlan })),
+    )
     .flatMap((amount) => {
       if (amount.booked !== 0n && heldIn(amount) === 0n) return amount.key;
-      const portions = amount.portions.filter(({ delta, born }) => delta !== 0n && born !== -1);
+      const portions = amount.portions.filter(({ delta, born }) => (delta !== 0n || amount.isOfPlan) && born !== -1);
       return [...new Set(portions.map(({ born }) => born))].map(() => amount.key);
     });
   const [first] = held.sort();
@@ -220,8 +225,8 @@ export function erase(state: ModelState, { database, key: customerName, step }: 
     state.remove(database, key);
     state.keyRules.delete(`${database}/${key}`);
   }
-  for (const each of namesIn(state.periods, database))
-    if (belongsTo(name, each)) state.periods.delete(`${database}/${each}`);
+  for (const map of [state.periods, state.plans])
+    for (const each of namesIn(map, database)) if (belongsTo(name, each)) map.delete(`${database}/${each}`);
   return integer((step?.erased ?? 0) + keys.length);
 }
 

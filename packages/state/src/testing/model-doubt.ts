@@ -29,7 +29,8 @@ export function isKeyInDoubt(state: ModelState, database: number, key: string): 
 export function isInDoubt(state: ModelState, operation: Operation): boolean {
   const { database, type } = operation;
   if (!hasDoubt(state) || database === null) return false;
-  if (["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"].includes(type)) return false;
+  if (["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish", "admit", "report"].includes(type))
+    return false;
   const keys = keysOf(operation).map(textOf);
   if (operation.type === "settle" || operation.type === "release") {
     const hold = state.holds.get(`${database}/${textOf(operation.key)}`);
@@ -56,7 +57,7 @@ function dependsOnTime(state: ModelState, operation: Operation): boolean {
     return expiry.type === "in" ? expiry.ms > 0 : expiry.type === "at" && isBetween(expiry.ms);
   }
   if (type === "grant") return isBetween(operation.expiresAtMs) || isBetween(operation.startsAtMs ?? 0);
-  if (["customer", "setPeriod", "renewZone", "newPeriod", "erase"].includes(type)) return true;
+  if (["customer", "setPeriod", "renewZone", "newPeriod", "erase", "setPlan", "limits"].includes(type)) return true;
   if (type === "timeToLive")
     return !operation.absolute && state.get(operation.database, textOf(operation.key))?.expiresAtMs !== undefined;
   if (type === "keys" || type === "scan" || type === "randomKey") return true;

@@ -41,6 +41,8 @@ export interface ModelHold {
   readonly state: "open" | "settled" | "released" | "expired";
   readonly amounts: readonly ModelAmount[];
   readonly spread: Extract<Operation, { readonly type: "hold" }>["spread"];
+  /** Set for a pass or a reserve. Its amounts of 0 count as held. */
+  readonly isOfPlan?: true;
 }
 
 interface Holds {
@@ -58,7 +60,7 @@ export interface CounterName {
 function portionsFrom(hold: ModelHold, name: CounterName): readonly ModelPortion[] {
   if (hold.state !== "open" || hold.database !== name.database) return [];
   const portions = hold.amounts.find(({ key }) => key === name.key)?.portions ?? [];
-  return portions.filter(({ delta, born }) => delta !== 0n && (born === null || born === name.born));
+  return portions.filter(({ delta, born }) => (delta !== 0n || hold.isOfPlan) && (born === null || born === name.born));
 }
 
 /** Returns the sums that open holds will subtract from the counter (0 or less) and add to it. */

@@ -32,6 +32,7 @@ const nameBytesMax = 255;
 export function endHolds(state: ModelState): void {
   const { logTimeMs, clockMs } = state;
   for (const [name, before] of state.holds) {
+    if (before.isOfPlan) continue;
     let hold = lookedAt(before, state);
     if (hold.state === "open" && hold.spread?.type !== "part" && hold.expiresAtMs <= logTimeMs)
       hold = { ...hold, state: "expired", expiresAtMs: hold.expiresAtMs + clockMs - logTimeMs };
@@ -41,7 +42,7 @@ export function endHolds(state: ModelState): void {
 }
 
 /** Rechecks a hold whose log time has come. The clock says how much time is left, and may have gone backwards. */
-function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
+export function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
   if (hold.early === undefined || hold.early.fromMs > logTimeMs) return hold;
   const { lifetimeMs } = hold.early;
   const leftMs = Math.min(hold.expiresAtMs - clockMs, lifetimeMs);
@@ -49,7 +50,11 @@ function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHol
   return { ...hold, ...endOf(clockMs + leftMs, logTimeMs + leftMs, lifetimeMs) };
 }
 
-function endOf(expiresAtMs: number, fromMs: number, lifetimeMs: number): Pick<ModelHold, "expiresAtMs" | "early"> {
+export function endOf(
+  expiresAtMs: number,
+  fromMs: number,
+  lifetimeMs: number,
+): Pick<ModelHold, "expiresAtMs" | "early"> {
   return { expiresAtMs, early: fromMs < expiresAtMs ? { fromMs, lifetimeMs } : undefined };
 }
 

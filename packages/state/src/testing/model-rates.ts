@@ -18,7 +18,7 @@ const abs = (amount: bigint): bigint => (amount < 0n ? -amount : amount);
 const roundedUp = (amount: bigint, unit: number): bigint => (amount + BigInt(unit) - 1n) / BigInt(unit);
 
 export function rateFor(state: ModelState, database: number, key: string): Rate | undefined {
-  return rateOf(state.rules, database, key, state.keyRule(database, key));
+  return rateOf(state.rules, database, key, state.ownRule(database, key));
 }
 
 /** Returns the rate of a counter that drains. */

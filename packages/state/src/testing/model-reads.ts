@@ -12,6 +12,7 @@ import { withoutEndedGrants } from "./model-grants.ts";
 import { available, headOf, holdInfo, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
 import { longestWith } from "./model-rules.ts";
+import { readLimits } from "./model-passes.ts";
 import { callScript } from "./model-scripts.ts";
 import { readSet } from "./model-sets.ts";
 import { type ModelState, slotOf } from "./model-state.ts";
@@ -125,8 +126,9 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
     case "versionOf":
       return text(state.version(database, textOf(operation.key)));
     case "limits":
+      return readLimits(state, operation);
     case "passHead":
-      throw new Error(`the model has no ${operation.type}`);
+      throw new Error("the model has no tickets: it decides under the shared limits at once");
     default:
       return unreachable(operation);
   }

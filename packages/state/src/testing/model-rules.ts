@@ -33,7 +33,12 @@ export function longestWith(
       : longestWith({ version: 0, rules }, hash.database, hash.key, property);
   }
   return rules
-    .filter((rule) => rule.database === database && rule[property] !== undefined && key.startsWith(textOf(rule.prefix)))
+    .filter(
+      (rule) =>
+        rule.database === database &&
+        rule[property] !== undefined &&
+        rule.prefix.every((byte, at) => key.charCodeAt(at) === byte),
+    )
     .toSorted((left, right) => right.prefix.length - left.prefix.length)[0];
 }
 

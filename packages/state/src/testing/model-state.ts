@@ -8,6 +8,8 @@ import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { lengthMsOf, replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
+import type { ModelPass } from "./model-passes.ts";
+import { plannedLimit, plannedRule } from "./model-plans.ts";
 import { afterWrite, drainingRate, type ModelDrain, rateFor } from "./model-rates.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import { error, type Expected, type Value } from "./replies.ts";
@@ -157,6 +159,10 @@ export class ModelState {
   readonly books: Map<string, ModelBooks> = new Map();
   /** The periods of customers, by `database/name`. */
   readonly periods: Map<string, StoredPeriod> = new Map();
+  /** The plans of customers, by `database/name`. */
+  readonly plans: Map<string, string> = new Map();
+  /** By the names of their holds, which only open and lapsed ones have. */
+  readonly passes: Map<string, ModelPass> = new Map();
   /** True once a record has had the feature level of version 2.0. */
   isVersion2 = false;
   /** The seats of each lock in the order of their tokens, by `database/name`. */
@@ -227,6 +233,11 @@ export class ModelState {
     return this.keyRules.get(`${database}/${key}`) ?? {};
   }
 
+  /** Returns what the key's rule says, and otherwise its customer's plan. */
+  ownRule(database: number, key: string): KeyRule {
+    return { ...plannedRule(this, database, key), ...this.keyRule(database, key) };
+  }
+
   /** Returns the keys of a database that have rules of their own. */
   namesWith(what: "rule" | "period", database: number): string[] {
     return what === "rule" ? this.keysWithRules(database) : namesIn(this.periods, database);
@@ -268,6 +279,8 @@ export class ModelState {
   isLongEnough(database: number, key: string, customer: string, meantForMs: number = 0): boolean {
     const [own, usual] = [key, prefixOf(customer)].map((each) => ruled(this.rules, database, each, "window"));
     if (!own || own.fromFirstUse === true) return false;
+    const limit = plannedLimit(this, database, key);
+    if (limit !== undefined) return limit.followsPeriod;
     return lengthMsOf(own) > meantForMs / 2 || lengthMsOf(own) >= (usual ? lengthMsOf(usual) : Infinity);
   }
 
@@ -348,7 +361,7 @@ export class ModelState {
 
   /** Returns the bounds in force for a key, whether it exists or not. */
   boundsOf(database: number, key: string): Bounds {
-    return boundsOf(this.rules, database, key, this.keyRule(database, key));
+    return boundsOf(this.rules, database, key, this.ownRule(database, key));
   }
 
   in(database: number): Counter[] {
@@ -479,11 +492,15 @@ export class ModelState {
   removeAll(database: number | null): void {
     for (const name of this.keyRules.keys())
       if (database === null || name.startsWith(`${database}/`)) this.keyRules.delete(name);
-    for (const map of [this.books, this.periods])
+    for (const map of [this.books, this.periods, this.plans])
       for (const name of map.keys()) if (database === null || name.startsWith(`${database}/`)) map.delete(name);
     for (const counter of [...this.counters.values()]) {
       if (database === null || counter.database === database) this.remove(counter.database, counter.key);
     }
+    // A pass without a hold is a receipt, unless it has expired.
+    for (const [name, pass] of this.passes)
+      if ((database ?? pass.database) === pass.database && !this.holds.has(name) && pass.state !== "expired")
+        this.passes.delete(name);
     for (const name of this.receipts.keys())
       if (database === null || name.startsWith(`[${database},`)) this.receipts.delete(name);
     for (const [name, hold] of this.holds) {

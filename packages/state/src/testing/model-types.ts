@@ -24,6 +24,7 @@ const onAnything: readonly string[] = [
   ...["deliverWarnings", "deleteKeyRule", "setMany", "rename", "putEntry"],
   ...["enterWindows", "runScript", "readScript", "publish"],
   ...["windows", "customer", "setPeriod", "renewZone", "newPeriod", "erase"],
+  ...["admit", "report", "setPlan", "limits"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
 const reads: readonly string[] = [

@@ -18,6 +18,8 @@ import { erase, newPeriod, renewZone, setPeriod } from "./model-customers.ts";
 import { endGrantsOf, grant, revoke } from "./model-grants.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
+import { decide, setPlan } from "./model-passes.ts";
+import { plannedRule } from "./model-plans.ts";
 import { drainingRate, keepEnd, rateFor, withNewRates } from "./model-rates.ts";
 import { answerRead } from "./model-reads.ts";
 import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
@@ -37,7 +39,7 @@ const freeTypes: readonly string[] = [
   // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"],
-  ...["setPeriod", "renewZone", "newPeriod", "erase"],
+  ...["setPeriod", "renewZone", "newPeriod", "erase", "admit", "report", "setPlan"],
 ];
 
 /** True if KEEP forbids the operation. It allows additions of integers to keys, and what changes no value. */
@@ -212,10 +214,12 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return withNewRates(state, () => adoptRules(state, operation.list));
     case "admit":
     case "report":
+      return decide(state, operation);
+    case "setPlan":
+      return setPlan(state, operation);
     case "takeTicket":
     case "followPass":
-    case "setPlan":
-      throw new Error(`the model has no ${operation.type}`);
+      throw new Error("the model has no tickets: it decides under the shared limits at once");
     default:
       return unreachable(operation);
   }
@@ -408,7 +412,7 @@ function setKeyRule(state: ModelState, { database, key, change }: Variant<"setKe
   const asked = Object.entries(change).filter(([, each]) => each !== undefined);
   const all = Object.entries({ ...state.keyRule(database, name), ...Object.fromEntries(asked) });
   const own: KeyRule = Object.fromEntries(all.filter(([, each]) => (each as unknown) !== "rule"));
-  const { minimum, maximum } = boundsOf(state.rules, database, name, own);
+  const { minimum, maximum } = boundsOf(state.rules, database, name, { ...plannedRule(state, database, name), ...own });
   if (typeof change.rate === "object" && rateFor(state, database, name) === undefined) return error("INVALID_ARGUMENT");
   if (asked.length > 0) {
     if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");

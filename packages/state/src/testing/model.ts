@@ -21,6 +21,7 @@ import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
 import { drainAll } from "./model-rates.ts";
+import { endPasses } from "./model-passes.ts";
 import { answerRead } from "./model-reads.ts";
 import { ruled } from "./model-rules.ts";
 import { callsUnknownScript } from "./model-scripts.ts";
@@ -155,6 +156,7 @@ export class Model {
     for (const counter of [...state.counters.values()]) if (due(counter)) endCounter(state, counter);
     checkWindows(state);
     endHolds(state);
+    endPasses(state);
     for (const counter of state.counters.values()) endGrants(state, counter);
     endLocks(state);
     for (const [id, entry] of this.#once) if (due(entry)) this.#once.delete(id);
@@ -412,6 +414,7 @@ const readTypes: ReadonlySet<string> = new Set<ReadOperation["type"]>([
   "info",
   "windows",
   "customer",
+  "limits",
   "holdsList",
   "holdHead",
   "holdInfo",

@@ -27,7 +27,7 @@ const decision = {
 const ticket = { ticket: anyBytes, untilMs: anyCount, isReport: fc.boolean(), meters, attributes };
 const head = { ticket: fc.option(anyBytes), head: fc.option(anyBytes), headAtMs: anyCount, endMs: anyCount };
 
-export const anyPlanOperation: fc.Arbitrary<Operation> = fc.oneof<fc.Arbitrary<Operation>[]>(
+export const anyPlanOperation = fc.oneof(
   record({ type: constant("admit"), ...decision, id: fc.option(anyBytes), isMomentary: optional(constant(true)) }),
   record({ type: constant("report"), ...decision, id: anyBytes, step: fc.constantFrom("renew", "finish", "cancel") }),
   record({ type: constant("takeTicket"), ...on, pass: anyBytes, ...ticket }),
@@ -35,4 +35,4 @@ export const anyPlanOperation: fc.Arbitrary<Operation> = fc.oneof<fc.Arbitrary<O
   record({ type: constant("passHead"), ...on }),
   record({ type: constant("setPlan"), ...on, plan: fc.option(anyBytes) }),
   record({ type: constant("limits"), ...on, attributes }),
-);
+) as fc.Arbitrary<Operation>;

@@ -1,0 +1,422 @@
+/**
+ * A naive model of decisions, as a client sees them: the shared limits are judged and booked at once with the customer's
+ * own, without tickets. Errors have no details.
+ */
+import type { ErrorCode } from "@quipu/core";
+import type { Operation } from "../operations/operations.ts";
+import { bookInWindow } from "./model-books.ts";
+import { endGrants } from "./model-grants.ts";
+import type { ModelHold, ModelPortion } from "./model-held.ts";
+import { endOf, lookedAt } from "./model-holds.ts";
+import { least, limitsOfPlan, ModelLimit, type ModelTerms, most, type Refusal } from "./model-limits.ts";
+import { type Customer, customerOf, sharedTag } from "./model-plans.ts";
+import { withNewRates } from "./model-rates.ts";
+import type { ModelState } from "./model-state.ts";
+import { addTo, addToPart, amountOf, bookAllowance, keepReserve, portionOf, putHold, refund } from "./model-usage.ts";
+import { array, error, type Expected, integer, nil, text } from "./replies.ts";
+import { textOf } from "./text.ts";
+
+type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
+type Request = Variant<"admit" | "report">;
+type Amounts = ReadonlyMap<string, bigint>;
+type Attributes = ReadonlyMap<string, string>;
+
+/** A limit as it has admitted a pass, and where the known amount went. */
+interface Admitted extends ModelTerms {
+  readonly tag: string;
+  readonly windowEndMs: number;
+  readonly included: bigint;
+  readonly paid: bigint;
+}
+
+export interface ModelPass {
+  readonly database: number;
+  readonly customer: string;
+  /** The id of its hold, which it has while it is open or lapsed. */
+  readonly holdId: string;
+  readonly state: "open" | "lapsed" | "expired" | "admitted" | "finished" | "canceled";
+  readonly admittedAtMs: number;
+  /** The time at which it is forgotten, once it has no hold. */
+  readonly keptUntilMs: number;
+  readonly isLate: boolean;
+  readonly attributes: Attributes;
+  readonly limits: readonly Admitted[];
+  /** By meter: what was booked at the admission, the estimate then and now, and the highest total. */
+  readonly known: Amounts;
+  readonly first: Amounts;
+  readonly estimate: Amounts;
+  readonly used: Amounts;
+}
+
+const hourMs = 3_600_000;
+const dayMs = 24 * hourMs;
+const none: Amounts = new Map();
+
+const isValue = (value: string): boolean => /^[^{}:]{1,128}$/.test(value);
+const hasTwice = (items: readonly { readonly name: Uint8Array }[]): boolean =>
+  new Set(items.map(({ name }) => textOf(name))).size < items.length;
+const amountIn = (amounts: Amounts, { limit }: ModelLimit): bigint => amounts.get(limit.meter) ?? 0n;
+
+function amountsOf({ meters }: Request, field: "known" | "estimate" | "used"): Amounts {
+  return new Map(
+    meters.flatMap((each) => (each[field] === null ? [] : [[textOf(each.name), BigInt(each[field])] as const])),
+  );
+}
+
+function higherOf(left: Amounts, right: Amounts): Amounts {
+  return new Map([...left, ...right].map(([meter]) => [meter, most(left.get(meter) ?? 0n, right.get(meter) ?? 0n)]));
+}
+
+const isAbove = (left: Amounts, right: Amounts): boolean =>
+  [...left].some(([meter, amount]) => amount > (right.get(meter) ?? 0n));
+
+function attributesOf({ attributes }: Pick<Request, "attributes">): Attributes {
+  return new Map(attributes.map(({ name, value }) => [textOf(name), textOf(value)]));
+}
+
+function hasBadAttribute({ attributes }: Pick<Request, "attributes">): boolean {
+  return hasTwice(attributes) || attributes.some(({ name, value }) => name.length > 32 || !isValue(textOf(value)));
+}
+
+function customerNamed(
+  state: ModelState,
+  operation: Variant<"admit" | "report" | "setPlan" | "limits">,
+): Customer | ErrorCode {
+  const [, prefix, tag = ""] = /^([^{]{0,64})\{([^}]+)\}$/.exec(textOf(operation.key)) ?? [];
+  if (!isValue(tag) && !(operation.type === "limits" && `{${tag}}` === sharedTag)) return "INVALID_ARGUMENT";
+  const customer = customerOf(state, operation.database, textOf(operation.key));
+  return customer !== undefined && customer.prefix === prefix ? customer : "NOT_FOUND";
+}
+
+function sharedOf(state: ModelState, { database, prefix }: Customer): Customer {
+  return customerOf(state, database, prefix + sharedTag) as Customer;
+}
+
+/** Returns the customer's limits and the shared ones, or the error if a request with a new id cannot have them. */
+function limitsOfNew(state: ModelState, customer: Customer, request: Request): ModelLimit[] | ErrorCode {
+  if (customer.plan === undefined) return "NOT_FOUND";
+  const limits = [customer, sharedOf(state, customer)].flatMap((each) =>
+    limitsOfPlan(state, each, attributesOf(request)),
+  );
+  if (limits.length < customer.plan.terms.length + customer.book.shared.length) return "INVALID_ARGUMENT";
+  return refusalOfAge(state, request) ?? limits;
+}
+
+function refusalOfAge({ logTimeMs, clockMs }: ModelState, { bornAtMs }: Request): ErrorCode | undefined {
+  if (bornAtMs !== null && bornAtMs <= logTimeMs - hourMs) return "IDEMPOTENCY_EXPIRED";
+  return bornAtMs !== null && bornAtMs > clockMs + dayMs ? "INVALID_ARGUMENT" : undefined;
+}
+
+const holdOf = (state: ModelState, { database, holdId }: ModelPass): ModelHold | undefined =>
+  state.holds.get(`${database}/${holdId}`);
+
+/** Of the limits that no plan has any more, a pass keeps only its allowances. */
+function limitsOfPass(state: ModelState, pass: ModelPass): ModelLimit[] {
+  const own = customerOf(state, pass.database, pass.customer);
+  if (own === undefined) return [];
+  const inUse = [...own.book.shared, ...own.book.plans.flatMap(({ terms }) => terms)].map(({ limit }) => limit);
+  return pass.limits
+    .filter(
+      ({ limit }) =>
+        inUse.includes(limit) || own.book.limits.some((each) => each.number === limit && each.kind === "allowance"),
+    )
+    .map((each) => {
+      const customer = each.tag === sharedTag ? sharedOf(state, own) : own;
+      return new ModelLimit(state, customer, each.limit, pass.attributes, each, holdOf(state, pass));
+    });
+}
+
+type Refusals = ReadonlyMap<ModelLimit, Refusal | undefined>;
+
+const refusing = (refusals: Refusals): Refusal[] =>
+  [...refusals].flatMap(([{ terms }, refusal]) => (terms.isEnforced && refusal ? [refusal] : []));
+
+function decision(
+  customer: Customer,
+  limits: readonly ModelLimit[],
+  isOpen: boolean,
+  refusals: Refusals = new Map(),
+): Expected {
+  const all = refusing(refusals);
+  const verdict = ["NEVER", "PAY", "WAIT"].find((word) => all.some((each) => each.verdict === word)) ?? "ALLOWED";
+  return array(
+    text(verdict),
+    customer.plan === undefined ? nil : text(customer.plan.name),
+    integer(Number(isOpen)),
+    verdict === "WAIT" ? integer(Math.max(...all.map((each) => ("retryMs" in each ? each.retryMs : 0)))) : nil,
+    ...limits.map((each) => array(...each.row(refusals.get(each)))),
+  );
+}
+
+/** Q.ADMIT and Q.REPORT. */
+export function decide(state: ModelState, request: Request): Expected {
+  const customer = customerNamed(state, request);
+  if (typeof customer === "string") return error(customer);
+  const { database, id, meters, lifetimeMs } = request;
+  const isBad =
+    (id !== null && (id.length === 0 || id.length > 64)) ||
+    lifetimeMs === 0 ||
+    lifetimeMs > dayMs ||
+    hasTwice(meters) ||
+    hasBadAttribute(request) ||
+    meters.some(({ name }) => name.length === 0 || !customer.book.limits.some(({ meter }) => meter === textOf(name))) ||
+    (request.type === "admit" &&
+      meters.some(({ used, estimate }) => used !== null || (id === null && estimate !== null)));
+  if (isBad) return error("INVALID_ARGUMENT");
+  for (const counter of state.in(database)) if (counter.key.includes(customer.tag)) endGrants(state, counter);
+  const pass = id === null ? undefined : state.passes.get(`${database}/${holdIdOf(request)}`);
+  if (request.type === "report") return report(state, customer, request, pass);
+  return pass === undefined ? admit(state, customer, request) : admitAgain(state, customer, request, pass);
+}
+
+const holdIdOf = ({ key, id }: Request): string => `\0A{}${textOf(key)}:${id === null ? "" : textOf(id)}`;
+
+function admit(state: ModelState, customer: Customer, request: Variant<"admit">): Expected {
+  const limits = limitsOfNew(state, customer, request);
+  if (typeof limits === "string") return error(limits);
+  const [known, estimate] = [amountsOf(request, "known"), amountsOf(request, "estimate")];
+  const neededOf = (each: ModelLimit): bigint | undefined => {
+    if (each.limit.kind === "slots") return 1n;
+    if (!estimate.has(each.limit.meter)) return known.get(each.limit.meter);
+    return most(1n, amountIn(known, each) + amountIn(estimate, each));
+  };
+  const refusals = new Map(limits.map((each) => [each, each.refusalOf(neededOf(each))]));
+  if (refusing(refusals).length > 0) return decision(customer, limits, false, refusals);
+  for (const [{ limit }, refusal] of refusals)
+    if (refusal) addTo(state, customer.database, `${customer.prefix}${limit.name}.refused:${customer.tag}`, 1n);
+  const isOpen = request.id !== null && (estimate.size > 0 || limits.some(({ limit }) => limit.kind === "slots"));
+  const pass = started(state, request, limits, false);
+  if (request.id === null) keepReserves(limits);
+  else store(state, { ...pass, state: isOpen ? "open" : "admitted" }, limits, request.lifetimeMs, undefined);
+  return decision(customer, limits, isOpen, refusals);
+}
+
+function admitAgain(state: ModelState, customer: Customer, request: Request, pass: ModelPass): Expected {
+  if (pass.state !== "open" && pass.state !== "admitted") return error("HOLD_ENDED");
+  const differ = (left: Amounts, right: Amounts): boolean => isAbove(left, right) || isAbove(right, left);
+  const isOther =
+    differ(pass.known, amountsOf(request, "known")) ||
+    differ(pass.first, amountsOf(request, "estimate")) ||
+    [...pass.attributes].some(([name, value]) => attributesOf(request).get(name) !== value);
+  if (isOther && !pass.isLate) return error("IDEMPOTENCY_MISMATCH");
+  return decision(customer, limitsOfPass(state, pass), pass.state === "open");
+}
+
+/** Books the known amounts, and on rates the estimates too. Late usage skips rates. */
+function started(state: ModelState, request: Request, limits: readonly ModelLimit[], isLate: boolean): ModelPass {
+  const [known, first] = [amountsOf(request, "known"), isLate ? none : amountsOf(request, "estimate")];
+  const admitted = limits.map((each): Admitted => {
+    const { kind } = each.limit;
+    const parts = kind === "allowance" ? bookAllowance(each, amountIn(known, each), 0n) : { included: 0n, paid: 0n };
+    if (kind === "quota") addToPart(each, "", amountIn(known, each));
+    if (kind === "rate" && !isLate) addToPart(each, "", amountIn(known, each) + amountIn(first, each));
+    return { ...each.terms, ...parts, tag: each.customer.tag, windowEndMs: each.part()?.endMs ?? 0 };
+  });
+  return {
+    database: request.database,
+    customer: textOf(request.key),
+    holdId: holdIdOf(request),
+    state: "admitted",
+    admittedAtMs: state.logTimeMs,
+    keptUntilMs: (request.bornAtMs ?? 0) + hourMs,
+    isLate,
+    attributes: attributesOf(request),
+    limits: admitted,
+    ...{ known, first, estimate: first, used: none },
+  };
+}
+
+function report(
+  state: ModelState,
+  customer: Customer,
+  request: Variant<"report">,
+  pass: ModelPass | undefined,
+): Expected {
+  const totals = amountsOf(request, "used");
+  if (pass?.state === "expired") return error("HOLD_ENDED");
+  if (pass?.state === "finished" || pass?.state === "canceled")
+    return isAbove(totals, pass.used) ? error("HOLD_ENDED") : decision(customer, [], false);
+  if (pass !== undefined) return advance(state, customer, request, pass, limitsOfPass(state, pass));
+  const isCanceled = request.step === "cancel" && !isAbove(totals, none);
+  if (!isCanceled && request.bornAtMs === null) return error("NO_HOLD");
+  const limits = isCanceled ? (refusalOfAge(state, request) ?? []) : limitsOfNew(state, customer, request);
+  if (typeof limits === "string") return error(limits);
+  return advance(state, customer, request, started(state, request, limits, true), limits);
+}
+
+function advance(
+  state: ModelState,
+  customer: Customer,
+  request: Variant<"report">,
+  pass: ModelPass,
+  limits: readonly ModelLimit[],
+): Expected {
+  const { step } = request;
+  const used = higherOf(pass.used, amountsOf(request, "used"));
+  const wanted = step === "renew" ? amountsOf(request, "estimate") : none;
+  const hold = holdOf(state, pass);
+  state.holds.delete(`${pass.database}/${pass.holdId}`);
+  const isCanceled = step === "cancel" && !isAbove(used, none);
+  for (const each of limits) {
+    if (isCanceled) undo(each, pass);
+    else book(each, pass, amountIn(used, each), hold);
+    if (each.limit.kind === "rate" && step !== "renew" && !pass.isLate) {
+      const booked = amountIn(pass.first, each) + (isCanceled ? amountIn(pass.known, each) : 0n);
+      refund(each, booked - amountIn(used, each), pass.admittedAtMs);
+    }
+  }
+  const growing = limits.filter(
+    (each) => each.limit.kind !== "rate" && amountIn(wanted, each) > amountIn(higherOf(pass.estimate, used), each),
+  );
+  const refusals = new Map(
+    growing.map((each) => [each, each.refusalOf(amountIn(wanted, each) - amountIn(used, each))]),
+  );
+  const grows = isAbove(wanted, higherOf(pass.estimate, used)) && refusing(refusals).length === 0;
+  const estimate = grows ? higherOf(pass.estimate, wanted) : pass.estimate;
+  const next = step === "renew" ? "open" : isCanceled ? "canceled" : "finished";
+  store(state, { ...pass, state: next, used, estimate }, limits, request.lifetimeMs, hold);
+  if (isCanceled) limits.forEach(forgetUnusedWindow);
+  return decision(customer, limits, step === "renew", refusals);
+}
+
+/** Returns what a hold has of a quota in a window that has ended. */
+function leftBehind(of: ModelLimit, hold: ModelHold | undefined): ModelPortion | undefined {
+  const portion = of.limit.kind === "quota" ? of.portionIn(hold) : undefined;
+  return portion?.born === null || portion?.born === of.part()?.born ? undefined : portion;
+}
+
+/** Books what a total adds to that of the pass. What was held counts for the window that has admitted it. */
+function book(of: ModelLimit, pass: ModelPass, total: bigint, hold: ModelHold | undefined): void {
+  const [before, first] = [amountIn(pass.used, of), amountIn(pass.first, of)];
+  const estimated = least(total - before, of.portionIn(hold)?.delta ?? 0n);
+  if (of.limit.kind === "allowance") return void bookAllowance(of, total - before, estimated);
+  if (of.limit.kind === "rate") return addToPart(of, "", pass.isLate ? 0n : most(total, first) - most(before, first));
+  const past = leftBehind(of, hold);
+  if (past !== undefined) bookInWindow(of.state, of.customer.database, of.keyOf(), { ...past, delta: estimated });
+  addToPart(of, "", total - before - (past === undefined ? 0n : estimated));
+}
+
+/** Takes the known amount back from a quota or an allowance, if it is still in the window that got it. */
+function undo(of: ModelLimit, pass: ModelPass): void {
+  const { windowEndMs, included, paid, usesCredit } = pass.limits.find(
+    ({ limit }) => limit === of.limit.number,
+  ) as Admitted;
+  if (of.limit.kind === "rate" || of.past !== undefined || of.part()?.endMs !== windowEndMs) return;
+  const known = amountIn(pass.known, of);
+  const parts =
+    of.limit.kind === "allowance" ? { "": included, ".paid": paid, ".debt": known - included - paid } : { "": known };
+  for (const [part, amount] of Object.entries(parts)) addToPart(of, part, -most(0n, least(amount, of.used(part))));
+  if (usesCredit) addTo(of.state, of.customer.database, of.creditKey, known - included);
+}
+
+/** A request that was canceled starts no window. */
+function forgetUnusedWindow(of: ModelLimit): void {
+  const { state, customer } = of;
+  const counter = state.get(customer.database, of.keyOf());
+  const isUnused = counter?.value === 0n && state.refusalOfRemoval(counter) === undefined;
+  if (isUnused && state.timesOf(customer.database, of.keyOf())?.window.fromFirstUse)
+    state.remove(customer.database, of.keyOf());
+}
+
+/** Stores a pass with what it holds now, in place of the hold `before`, which has been removed. */
+function store(
+  state: ModelState,
+  pass: ModelPass,
+  limits: readonly ModelLimit[],
+  lifetimeMs: number,
+  before: ModelHold | undefined,
+): void {
+  const { database, holdId: id } = pass;
+  const estimateBefore = state.passes.get(`${database}/${id}`)?.estimate ?? none;
+  const keptUntilMs = Math.max(pass.keptUntilMs, state.logTimeMs + hourMs);
+  state.passes.set(`${database}/${id}`, { ...pass, keptUntilMs });
+  if (pass.state === "open") {
+    const amounts = limits.flatMap((each) => {
+      const { kind } = each.limit;
+      const unused = most(0n, amountIn(pass.estimate, each) - amountIn(pass.used, each));
+      const delta = kind === "slots" ? BigInt(!pass.isLate) : kind === "rate" ? 0n : unused;
+      if (delta === 0n && kind !== "allowance") return [];
+      const past = leftBehind(each, before);
+      // An estimate that grows moves to the present window.
+      const stays = past !== undefined && amountIn(pass.estimate, each) === amountIn(estimateBefore, each);
+      return amountOf(each.keyOf(), [stays ? { ...past, delta } : portionOf(each, delta)]);
+    });
+    putHold(state, {
+      database,
+      id,
+      amounts,
+      ...endOf(state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs),
+    });
+  }
+  keepReserves(limits);
+}
+
+function keepReserves(limits: readonly ModelLimit[]): void {
+  for (const each of limits)
+    if (each.limit.kind === "allowance") keepReserve(each, each.periodSize, each.terms.usesCredit);
+}
+
+/** A pass whose time has come lapses, and expires a day later. One without a hold is forgotten after an hour. */
+export function endPasses(state: ModelState): void {
+  const { logTimeMs } = state;
+  for (const [name, pass] of state.passes) {
+    const stored = holdOf(state, pass);
+    const hold = stored && lookedAt(stored, state);
+    if (hold !== undefined) state.holds.set(name, hold);
+    if (hold !== undefined && hold.expiresAtMs <= logTimeMs)
+      lapse(state, pass, hold, hold.expiresAtMs + (pass.state === "open" ? dayMs : 0));
+    if (!state.holds.has(name) && (state.passes.get(name) as ModelPass).keptUntilMs <= logTimeMs)
+      state.passes.delete(name);
+  }
+  for (const [name, hold] of state.holds) if (hold.isOfPlan && hold.expiresAtMs <= logTimeMs) state.holds.delete(name);
+}
+
+function lapse(state: ModelState, pass: ModelPass, hold: ModelHold, untilMs: number): void {
+  const name = `${pass.database}/${pass.holdId}`;
+  const allowances = limitsOfPass(state, pass).filter(({ limit }) => limit.kind === "allowance");
+  if (pass.state === "open" && untilMs > state.logTimeMs) {
+    const pins = hold.amounts
+      .filter(({ key }) => allowances.some((each) => each.keyOf() === key))
+      .map(({ key, portions }) =>
+        amountOf(
+          key,
+          portions.map((each) => ({ ...each, delta: 0n })),
+        ),
+      );
+    putHold(state, { ...hold, amounts: pins, expiresAtMs: untilMs, early: undefined });
+    state.passes.set(name, { ...pass, state: "lapsed", estimate: none });
+  } else {
+    state.holds.delete(name);
+    state.passes.set(name, { ...pass, state: "expired", keptUntilMs: untilMs + hourMs });
+  }
+  for (const each of allowances) {
+    // Without a maximum, the plan may lack the allowance, and the passes that it has admitted still need their reserve.
+    const size = each.past === undefined ? state.boundsOf(pass.database, each.keyOf()).maximum : each.past.limit;
+    keepReserve(each, size ?? 0n, false);
+  }
+}
+
+export function setPlan(state: ModelState, operation: Variant<"setPlan">): Expected {
+  const customer = customerNamed(state, operation);
+  if (typeof customer === "string") return error(customer);
+  const [entry, name] = [`${operation.database}/${textOf(operation.key)}`, operation.plan && textOf(operation.plan)];
+  const isOffered = customer.book.plans.some(
+    (each) => each.name === name && (!each.isRetired || each === customer.plan),
+  );
+  if (name !== null && !isOffered) return error("NOT_FOUND");
+  withNewRates(state, () => (name === null ? state.plans.delete(entry) : state.plans.set(entry, name)));
+  return customer.plan === undefined ? nil : text(customer.plan.name);
+}
+
+export function readLimits(state: ModelState, operation: Variant<"limits">): Expected {
+  const customer = customerNamed(state, operation);
+  if (typeof customer === "string") return error(customer);
+  const { database, prefix, tag, plan } = customer;
+  if (plan === undefined) return error("NOT_FOUND");
+  if (hasBadAttribute(operation)) return error("INVALID_ARGUMENT");
+  const rows = limitsOfPlan(state, customer, attributesOf(operation)).map((each) => {
+    const refused = state.valueOrFirst(database, `${prefix}${each.limit.name}.refused:${tag}`) as bigint;
+    return array(...each.row(undefined), integer(refused));
+  });
+  return array(text(plan.name), integer(Number(state.plans.has(`${database}/${prefix}${tag}`))), ...rows);
+}
