@@ -19,6 +19,7 @@ const batch: Command = { ...session, operations: [add] };
 const held = { lifetimeMs: 9_000, owner: null, upTo: false, amounts: [{ key, delta: -1 }], spread: null };
 const hold: Command = { type: "hold", database: 0, key: id, ...held };
 const rules = [{ database: 0, prefix: key, minimum: 0 }];
+// oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
 const monthly = { meter: "tokens", included: 10, then: "credit", every: "period" };
 const plans: readonly Command[] = [
   adoptPlans([], 1, { default: "free", plans: { free: { monthly }, pro: { running: { concurrent: 1 } } } }),

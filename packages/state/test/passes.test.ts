@@ -15,6 +15,7 @@ import { admit, adoptPlans, limits, report, setPlan } from "./support/plan-comma
 import { add, finish, get, prepare } from "./transactions/shard-bench.ts";
 
 const meter = "tokens";
+// oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
 const monthly = { meter, included: 100, then: "credit", every: "period" };
 const file: PlansFile = { default: "free", plans: { free: { monthly, running: { concurrent: 2 } }, pro: { monthly } } };
 const february = Date.UTC(2027, 1);

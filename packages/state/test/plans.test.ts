@@ -9,6 +9,7 @@ import { dayMs, hourMs, PlanBench, startMs } from "./support/plan-bench.ts";
 import { add } from "./transactions/shard-bench.ts";
 
 const meter = "tokens";
+// oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
 const monthly = { meter, included: 100, then: "credit", every: "period" };
 const session = { meter, max: 50, every: "5h", from: "first-use" };
 const speed = { meter, rate: "10/second", burst: 100 };

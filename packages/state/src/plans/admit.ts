@@ -127,7 +127,11 @@ function admitAgain(account: Account, operation: Admit, name: Uint8Array, stored
   if (!pass.isLate && !isSameRequest(pass, operation))
     return failure("IDEMPOTENCY_MISMATCH", { type: "hold", id: (idOfPart(name) as Uint8Array).slice() });
   const gauges = gaugesOfPass(account, pass, amounts);
-  for (const gauge of gauges) gauge.holding = Number(gauge.own?.delta ?? 0);
+  for (const gauge of gauges) {
+    const { own, counter } = gauge;
+    const isLost = own === undefined || (!counter.period && account.state.holds.isGone(account.database, own.key, own));
+    gauge.holding = isLost ? 0 : Number(own.delta);
+  }
   return account.problem ?? withHead(decisionOf(account, gauges, pass.state === "open"), pass, endMs);
 }
 

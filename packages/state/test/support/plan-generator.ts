@@ -91,6 +91,7 @@ export class PlanGenerator {
   #limits(rank: number): Record<string, LimitDefinition> {
     const meter = "tokens";
     const orUnlimited = (size: number): number | string => (this.#chance(10) ? "unlimited" : size);
+    // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
     const credit = { then: "credit", ...(rank === 0 && this.#chance(50) && { paidMax: this.#tokens(5, 30) }) };
     const included = rank === 2 ? orUnlimited(this.#tokens(40, 60)) : this.#tokens(rank * 20, rank * 20 + 19);
     return {
@@ -107,6 +108,7 @@ export class PlanGenerator {
       hourly: { meter, per: "key", max: this.#tokens(15, 60), every: "hour", keep: 1_000 },
       total: { meter, max: this.#tokens(100, 400) },
       trial: { meter, max: this.#tokens(5, 20), every: "day", enforce: false },
+      // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
       pack: { meter: "requests", per: "key", included: this.#pick(0, 2, 6), then: "coins", every: "2d", keep },
     };
   }
