@@ -107,10 +107,10 @@ export class PlanWorld {
     });
     machine.endRecord();
     const read = { type: "get", database: 0, key: bytes("other") } as const;
-    // A refusal may work off a backlog.
-    const forTwin = operations.map((each, at) =>
-      !this.#options.hasBacklog && isRefusal(each, outcomes[at] as OutcomeValue) ? read : each,
-    );
+    // A refusal may do work that is due anyway: a backlog, or the end of a grant that an earlier command has freed.
+    const isIdle = (count: number): boolean =>
+      operations.slice(0, count).every((each, at) => isRefusal(each, outcomes[at] as OutcomeValue));
+    const forTwin = operations.map((each, at) => (!this.#options.hasBacklog && isIdle(at + 1) ? read : each));
     this.#twin.apply(position, this.#recordOf(forTwin));
     invariant(
       this.#twin.stateHash() === machine.stateHash(),
