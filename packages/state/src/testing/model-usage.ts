@@ -80,7 +80,9 @@ export function bookAllowance(
 
 /** Gives a rate back what was booked at `sinceMs` and not used, less all that has drained since. */
 export function refund(of: ModelLimit, unused: bigint, sinceMs: number): void {
-  const { amount = 0, intervalMs = 1 } = rateFor(of.state, of.customer.database, of.keyOf()) ?? {};
+  const rate = rateFor(of.state, of.customer.database, of.keyOf());
+  if (rate === undefined) return;
+  const { amount, intervalMs } = rate;
   const parts = BigInt(of.state.logTimeMs - sinceMs) * BigInt(amount);
   const drained = (parts + BigInt(intervalMs - 1)) / BigInt(intervalMs);
   addToPart(of, "", -most(0n, least(unused - drained, of.used())));
