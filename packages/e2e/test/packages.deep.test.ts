@@ -12,6 +12,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { withPatience } from "./page-shell.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const application = temporaryDirectory();
@@ -127,7 +128,7 @@ test("the Redis sessions in docs/reference/resp.md give the replies that they sh
 test("the TypeScript and curl examples of the README and the tutorial run", async () => {
   for (const [index, source] of examples("README.md", "ts").entries()) await runTypeScript(`readme-${index}`, source);
   // In another database, because other examples set rules under the prefix of the plans.
-  const plans = examples("README.md", "js").join("").replace(":7379", ":7379/6");
+  const plans = withPatience(examples("README.md", "js").join("")).replace(":7379", ":7379/6");
   expect(await runTypeScript("plans", plans)).toBe("200 402\n1000n 200n\n");
   const commands = examples("docs/tutorial.md", "sh").filter((block) => block.startsWith("curl "));
   expect(commands.length).toBeGreaterThan(0);

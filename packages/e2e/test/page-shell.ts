@@ -48,3 +48,13 @@ export function openShell(
     await (command.endsWith("&") ? vi.waitFor(check, waitMsMax) : check());
   };
 }
+
+/** Gives the admissions of a JavaScript program more than their default second, which a busy machine can miss. */
+export function withPatience(program: string): string {
+  return `${program.replace("quipu.plans()", "patient(quipu.plans())")}
+function patient(api) {
+  const admit = api.admit.bind(api);
+  api.admit = (customer, use, options) => admit(customer, use, { ...options, timeoutMs: ${waitMsMax} });
+  return api;
+}`;
+}

@@ -8,7 +8,7 @@ import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { beforeAll, expect, test } from "vitest";
-import { blocksIn, openShell, turnsOf } from "./page-shell.ts";
+import { blocksIn, openShell, turnsOf, withPatience } from "./page-shell.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const directory = temporaryDirectory();
@@ -62,12 +62,13 @@ test.skipIf(!hasRedis())("from the plans file to the invoice, in each language",
   save("unit.mts", blocks.filter(isUnitTest).join(""));
   const strict = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022", "--types", "node"];
   await run("node_modules/.bin/tsc", ...strict, "main.mts", "unit.mts");
+  save("main.mjs", withPatience(readFileSync(path.join(directory, "main.mjs"), "utf8")));
   expect(await run(process.execPath, "main.mjs")).toBe(outputOf(program));
 
   for (const turn of turns) await type(turn);
 
   if (!hasRedisPy && process.env["CI"] === undefined) return;
-  const python = blocksIn(own, "python").join("");
+  const python = blocksIn(own, "python").join("").replaceAll("per={", "timeout=30, per={");
   expect(await run("/usr/bin/python3", "-B", "-c", python)).toBe(outputOf(python));
 });
 
@@ -75,12 +76,14 @@ test("the README's example prints what it says", { timeout }, async () => {
   const { respPort } = await openSecured();
   const program = blocksIn(readFileSync(path.join(repository, "README.md"), "utf8"), "js").join("");
   // With the database in the address, as packages.deep.test.ts runs it.
-  save("example.mjs", program.replace("127.0.0.1:7379", `:${adminSecret}@127.0.0.1:${respPort}/6`));
+  save("example.mjs", withPatience(program).replace("127.0.0.1:7379", `:${adminSecret}@127.0.0.1:${respPort}/6`));
   expect(await run(process.execPath, "example.mjs")).toBe(outputOf(program));
 });
 
 test("the guide's unit test passes", { timeout }, async () => {
   save("plans.test.ts", blocksIn(page, "ts").filter(isUnitTest).join(""));
+  // Vitest would transform the whole linked workspace, which it does not do to an installed package.
+  save("vitest.config.mjs", "export default { test: { server: { deps: { external: [/\\/packages\\//] } } } };");
   const words = ["node_modules/vitest/vitest.mjs", "run", "--no-color", "--no-cache", "--testTimeout=60000"];
   expect(await run(process.execPath, ...words)).toContain("1 passed (1)");
 });

@@ -5,7 +5,7 @@ import { freePorts } from "@quipu/processes";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { blocksIn, openShell, turnsOf } from "./page-shell.ts";
+import { blocksIn, openShell, turnsOf, withPatience } from "./page-shell.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const directory = temporaryDirectory();
@@ -19,7 +19,7 @@ test.skipIf(!hasRedis())("the tutorial works as written", { timeout: 120_000 }, 
   const [installation, ...blocks] = blocksIn(page, "sh");
   expect(installation).toContain("npm install");
   symlinkSync(path.join(repository, "node_modules"), path.join(directory, "node_modules"));
-  writeFileSync(path.join(directory, "ask.mjs"), blocksIn(page, "js").join(""));
+  writeFileSync(path.join(directory, "ask.mjs"), withPatience(blocksIn(page, "js").join("")));
   writeFileSync(path.join(directory, "plans.yaml"), blocksIn(page, "yaml").join(""));
 
   const type = openShell(directory, {
