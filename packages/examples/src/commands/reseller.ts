@@ -3,8 +3,8 @@ import { once } from "node:events";
 import { Command } from "commander";
 import { connectTo } from "quipudb/admin/endpoint";
 import { delay } from "@quipu/testkit/delay";
+import type { Chunk } from "../reseller/call.ts";
 import { resellerServer } from "../reseller/http.ts";
-import { type Chunk, setUp } from "../reseller/reseller.ts";
 import { endpointOption } from "./options.ts";
 
 export function resellerCommand(): Command {
@@ -20,8 +20,7 @@ See packages/examples/README.md for requests to try.`,
     .action(async ({ port, endpoint }: { readonly port: number; readonly endpoint: string }) => {
       const quipu = await connectTo(endpoint, process.env);
       try {
-        await setUp(quipu);
-        const server = resellerServer(quipu, echo).listen(port, "127.0.0.1");
+        const server = (await resellerServer(quipu.plans(), echo)).listen(port, "127.0.0.1");
         await once(server, "listening");
         process.stdout.write(`listening on http://127.0.0.1:${port}\n`);
         await once(server, "close");
@@ -35,6 +34,6 @@ See packages/examples/README.md for requests to try.`,
 async function* echo(prompt: string): AsyncGenerator<Chunk, void, undefined> {
   for (const text of prompt.match(/\S+/g) ?? []) {
     await delay(50);
-    yield { text, tokens: text.length };
+    yield { text: `${text}\n`, tokens: text.length };
   }
 }
