@@ -106,7 +106,7 @@ const limits = define("limits", { ...keyFields, attributes: attributesCodec }).r
   dependsOnTime: () => true,
   evaluate: (state, operation, _, nowMs) =>
     withAccount(state, operation, { readAtMs: Math.max(state.logTimeMs, nowMs()), mayBeShared: true }, (account) => {
-      const { database, book, tag, plan } = account;
+      const { database, book, key, plan } = account;
       if (plan === undefined) return lacksPlan(account);
       const invalid = refusalOfAttributes(operation.attributes);
       if (invalid !== undefined) return invalid;
@@ -114,7 +114,8 @@ const limits = define("limits", { ...keyFields, attributes: attributesCodec }).r
         const refused = account.read(account.keyOf(gauge.limit.heads.refused));
         return array([...limitItems(account, gauge), integer(refused.value)]);
       });
-      const isOwnPlan = state.counters.plans.numberOf(database, book, tag) === undefined ? zero : one;
+      const isOwnPlan =
+        state.counters.plans.numberOf(database, book, key, book.prefix.length, key.length) === undefined ? zero : one;
       return account.problem ?? array([...resultItems("limits", { plan: plan.nameOutcome, isOwnPlan }), ...rows]);
     }),
 });

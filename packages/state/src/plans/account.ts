@@ -1,7 +1,6 @@
 /** The counters of one customer, or the shared ones, while a decision reads and changes them. */
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
-import { isCustomerName, tagOf } from "@quipu/tables/common/customer-name";
 import type { KeyName, Position } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
@@ -10,7 +9,6 @@ import { isSharedTag } from "@quipu/tables/rules/customer-plans";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import { expiresAt, hasEnded } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
-import { fromSlab } from "@quipu/tables/storage/byte-column";
 import { valueForRead } from "../access/grant-ends.ts";
 import { isOverdue, removeOverdueKey } from "../access/overdue.ts";
 import { isKeyInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
@@ -19,6 +17,12 @@ import { isValue, planFailure } from "./request.ts";
 
 /** The most that a counter may have or hold, so that it stays a safe integer with the amounts of one decision. */
 const usableMax = 4e15;
+
+/** The bytes of keys, by their number in a decision and their length. A new array would cost more than its lookup. */
+const views: (Uint8Array | undefined)[][] = [];
+
+const viewOf = (number: number, length: number): Uint8Array =>
+  ((views[number] ??= [])[length] ??= new Uint8Array(length));
 
 /** One counter, in its present window or in a closed one. */
 export class Reading {
@@ -52,11 +56,11 @@ export class Account {
   readonly database: number;
   /** The name of the customer. */
   readonly key: Uint8Array;
-  readonly tag: Uint8Array;
   readonly book: Book;
   readonly plan: BookPlan | undefined;
   readonly nowMs: number;
   readonly isWrite: boolean;
+  #keyCount = 0;
   /** The first reason why a counter that was read cannot be used. Check it before the first change. */
   problem: OutcomeValue | undefined = undefined;
 
@@ -64,22 +68,26 @@ export class Account {
     this.state = state;
     this.database = database;
     this.key = key;
-    this.tag = key.subarray(book.prefix.length);
     this.book = book;
-    this.plan = state.counters.plans.planOf(database, book, this.tag);
+    this.plan = state.counters.plans.planOf(database, book, key, book.prefix.length, key.length);
     this.nowMs = readAtMs ?? state.logTimeMs;
     this.isWrite = readAtMs === undefined;
   }
 
-  /** Returns the key that begins with `head`, for one value of an attribute or for the customer. */
+  /** Returns the key that begins with `head`, for one value of an attribute or for the customer. It lasts until the next account. */
   keyOf(head: Uint8Array, value?: Uint8Array): Uint8Array {
-    const end = head.length + this.tag.length;
-    const key = fromSlab(value === undefined ? end : end + 1 + value.length);
-    key.set(head);
-    key.set(this.tag, head.length);
+    const { key: name } = this;
+    const tagStart = this.book.prefix.length;
+    const key = viewOf(
+      this.#keyCount++,
+      head.length + name.length - tagStart + (value === undefined ? 0 : 1 + value.length),
+    );
+    let end = 0;
+    for (; end < head.length; end++) key[end] = head[end] as number;
+    for (let at = tagStart; at < name.length; at++) key[end++] = name[at] as number;
     if (value === undefined) return key;
-    key[end] = 0x3a; // :
-    key.set(value, end + 1);
+    key[end++] = 0x3a; // :
+    for (let at = 0; at < value.length; at++) key[end++] = value[at] as number;
     return key;
   }
 
@@ -153,10 +161,11 @@ export function withAccount(
   work: (account: Account) => OutcomeValue,
 ): OutcomeValue {
   const { database, key } = name;
-  const tag = isCustomerName(key) && database < systemDatabase ? tagOf(key) : undefined;
-  if (tag === undefined || !(isValue(tag, 1, tag.length - 1) || (mayBeShared === true && isSharedTag(tag))))
+  const prefixBytes = key.indexOf(0x7b); // {
+  const hasTag = prefixBytes >= 0 && key[key.length - 1] === 0x7d && database < systemDatabase; // }
+  const isShared = mayBeShared === true && isSharedTag(key, prefixBytes, key.length);
+  if (!hasTag || !(isShared || isValue(key, prefixBytes + 1, key.length - 1)))
     return planFailure("INVALID_ARGUMENT", "badCustomer", key);
-  const prefixBytes = key.length - tag.length;
   const { book } = state.counters.rules.inherited(database, key);
   if (book?.prefix.length !== prefixBytes) return planFailure("NOT_FOUND", "noPlans", key.subarray(0, prefixBytes));
   // The id of a pass goes straight to the retained entries, which no journal can take back.

@@ -43,7 +43,12 @@ export function admit(account: Account, operation: Admit): OutcomeValue {
 
   for (const tally of tallies) account.add(tally, 1);
   const terms = { state: isOpen ? "open" : "admitted", isLate: false, hasShared } as const;
-  const pass = startPass(account, gauges, { ...operation, meters: meters.map(passMeterOf) }, terms);
+  const pass = startPass(
+    account,
+    gauges,
+    { meters: meters.map(passMeterOf), attributes, bornAtMs: operation.bornAtMs },
+    terms,
+  );
   if (name === undefined) {
     keepReserves(account, gauges);
     return decisionOf(account, gauges, false);

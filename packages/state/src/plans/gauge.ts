@@ -38,7 +38,7 @@ export class Gauge {
   /** Its `held` leaves out the pass itself. */
   readonly counter: Reading;
   /** The terms in force. An open pass has the better of those that admitted it and the present ones. */
-  terms: Terms;
+  readonly terms: Terms;
   beyond: Beyond | undefined = undefined;
   /** What the pass has held so far, and what it is to hold. */
   own: HeldAmount | undefined = undefined;
@@ -81,7 +81,8 @@ export function gaugesOfPass(
   { limits, attributes }: { readonly limits: readonly PassLimit[]; readonly attributes: readonly Attribute[] },
   amounts: readonly HeldAmount[],
 ): Gauge[] {
-  return limits.flatMap((admitted) => readGauge(account, admitted.limit, attributes, admitted, amounts) ?? []);
+  const gauges = limits.map((admitted) => readGauge(account, admitted.limit, attributes, admitted, amounts));
+  return gauges.filter((gauge) => gauge !== undefined);
 }
 
 function readGauge(
@@ -109,19 +110,19 @@ function readGauge(
   const withoutLimit = planned === null ? null : undefined;
   const size = closed?.period === undefined ? planned : (sizeOf(closed.period.limit) ?? withoutLimit);
   const { isEnforced, usesCredit } = (admitted ?? present) as Terms;
+  const paid =
+    limit.kind === "allowance" ? readPart(account, account.keyOf(limit.heads.paid, value), counter.period) : undefined;
+  const cap = paid !== undefined && present?.usesCredit === true ? sizeOf(paid.rule.maximum) : undefined;
   const gauge = new Gauge(limit, counter, {
     limit: number,
     size: admitted === undefined ? (size as number | null) : larger(admitted.size, size),
-    paidMax: 0,
+    paidMax: larger(admitted === undefined ? 0 : admitted.paidMax, cap),
     usesCredit: usesCredit || present?.usesCredit === true,
     isEnforced,
   });
   gauge.own = own;
   if (isGone && limit.kind === "quota") gauge.leftBehind = Number(own.delta);
-  if (limit.kind !== "allowance") return gauge;
-  const paid = readPart(account, account.keyOf(limit.heads.paid, value), counter.period);
-  const cap = present?.usesCredit === true ? sizeOf(paid.rule.maximum) : undefined;
-  gauge.terms = { ...gauge.terms, paidMax: larger(admitted === undefined ? 0 : admitted.paidMax, cap) };
+  if (paid === undefined) return gauge;
   const debt = readPart(account, account.keyOf(limit.heads.debt, value), counter.period);
   gauge.beyond = readBeyond(account, gauge, paid, debt, size === undefined ? gauge.terms.size : size);
   return gauge;

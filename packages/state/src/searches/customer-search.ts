@@ -126,8 +126,8 @@ export class CustomerSearch {
     if (!readsCounters) return;
     const { planned } = state.counters.rules.inherited(database, key);
     const tag = tagOf(key);
-    if (!planned || tag === undefined || isSharedTag(tag)) return;
-    const own = state.counters.plans.numberOf(database, planned.book, tag);
+    if (!planned || tag === undefined || isSharedTag(tag, 0, tag.length)) return;
+    const own = state.counters.plans.numberOf(database, planned.book, tag, 0, tag.length);
     if (own === undefined) this.#unplanned.add(tag);
     if (isCounter && planned.part === "own") this.#compare(state, id, tag, planned, own ?? this.#defaultOf(planned));
   }

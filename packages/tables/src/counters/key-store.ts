@@ -807,7 +807,10 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   end(id: number, context: EndContext): void {
-    if (!endDeparted(this, id, context)) endCounter(this, id, context);
+    if (endDeparted(this, id, context)) return;
+    const { planned } = this.rules.inheritedBy(id, this.database(id), this.#table);
+    if (planned === null) endCounter(this, id, context);
+    else this.plans.during(this.plans.planOfCounter(planned, id), () => endCounter(this, id, context));
   }
 
   costOf(id: number): number {

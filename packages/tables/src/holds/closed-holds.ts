@@ -130,8 +130,17 @@ export class ClosedHolds {
   /** Stores bytes like a receipt until `untilMs`, without an entry among the holds. No journal may be open. */
   addReceipt(database: number, id: Uint8Array, receipt: Uint8Array, user: Uint8Array, untilMs: number): void {
     const expiresAtMs = untilMs - this.#retentionMs;
-    const hold = { id: -1, user, openedAtMs: 0, receipt, expiresAtMs, contentBytes: 0, content: noContent };
-    this.add(database, id, { state: grantReceipt, ...hold });
+    const state = grantReceipt;
+    this.add(database, id, {
+      id: -1,
+      state,
+      user,
+      openedAtMs: 0,
+      receipt,
+      expiresAtMs,
+      contentBytes: 0,
+      content: noContent,
+    });
   }
 
   #addExpired(database: number, id: Uint8Array, hold: FoundHold, content: HoldContent): void {

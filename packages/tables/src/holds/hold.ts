@@ -3,6 +3,7 @@ import { type Codec, codec, DecodeError, type Int64, int64Add } from "@quipu/cor
 import { keySlot, slot, tagOfSlot } from "@quipu/routing";
 import { bytesList, bytesOrNull, listOf, positionCodec } from "../common/codec-fields.ts";
 import { type Position, samePosition } from "../common/keys.ts";
+import { fromSlab } from "../storage/byte-column.ts";
 
 /** An addition to one counter. */
 export interface Amount {
@@ -85,13 +86,17 @@ export interface HoldPart {
 /** The first byte of the name of every part. No id of a hold begins with it. */
 export const partMark = 0;
 
-/** Returns the name of the part for the counters in a slot. Its hash tag places it in that slot. */
-export function partName(of: number, id: Uint8Array, stamp: string): Uint8Array {
-  const head = `${stamp}{${tagOfSlot(slot(of))}}`;
-  const name = new Uint8Array(1 + head.length + id.length);
-  name[0] = partMark;
-  for (let at = 0; at < head.length; at++) name[at + 1] = head.charCodeAt(at);
-  name.set(id, 1 + head.length);
+/** Returns the name of the part for the counters in a slot. Its hash tag places it in that slot. It ends with `roomBytes` zeros. */
+export function partName(of: number, id: Uint8Array, stamp: string, roomBytes: number = 0): Uint8Array {
+  const tag = tagOfSlot(slot(of));
+  const name = fromSlab(3 + stamp.length + tag.length + id.length + roomBytes);
+  let end = 0;
+  name[end++] = partMark;
+  for (let at = 0; at < stamp.length; at++) name[end++] = stamp.charCodeAt(at);
+  name[end++] = openingBrace;
+  for (let at = 0; at < tag.length; at++) name[end++] = tag.charCodeAt(at);
+  name[end++] = closingBrace;
+  name.set(id, end);
   return name;
 }
 
@@ -169,6 +174,7 @@ export function idOfPart(name: Uint8Array): Uint8Array | undefined {
   return name[0] === partMark ? name.subarray(name.indexOf(closingBrace) + 1) : undefined;
 }
 
+const openingBrace = 0x7b;
 const closingBrace = 0x7d;
 
 /**

@@ -109,11 +109,10 @@ const kindsByStamp = new Map(Object.entries(stamps).map(([kind, stamp]) => [stam
 
 /** Returns the name of such a hold in the slot of `key`. Q.HOLDS shows it as `key:id`. */
 export function planHoldName(kind: PlanHold, key: Uint8Array, id: Uint8Array): Uint8Array {
-  const both = fromSlab(key.length + 1 + id.length);
-  both.set(key);
-  both[key.length] = 0x3a; // :
-  both.set(id, key.length + 1);
-  return partName(keySlot(key), both, stamps[kind]);
+  const name = partName(keySlot(key), key, stamps[kind], 1 + id.length);
+  name[name.length - id.length - 1] = 0x3a; // :
+  name.set(id, name.length - id.length);
+  return name;
 }
 
 /** Returns the name of a pass's part in the slot of `key`. It has the same id, so that Q.HOLDS counts them as one. */

@@ -175,12 +175,13 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** Returns the rule for entry `id` of the counters. */
   of(id: number, database: number, counters: ByteTable): EffectiveRule {
-    const inherited = this.#inheritedBy(id, database, counters);
+    const inherited = this.inheritedBy(id, database, counters);
     const rule = inherited.planned === null ? inherited : this.#plans.of(inherited, id);
     return this.#keyRules.has(database) ? this.#keyRules.of(rule, id) : rule;
   }
 
-  #inheritedBy(id: number, database: number, counters: ByteTable): EffectiveRule {
+  /** Like {@link RuleTable.inherited}, for entry `id` of the counters. */
+  inheritedBy(id: number, database: number, counters: ByteTable): EffectiveRule {
     if (!this.#set.has(database)) return noRule;
     const known = this.#known.get(id);
     if (known !== 0) return this.#set.effective[known - 1] as EffectiveRule;
