@@ -5,7 +5,8 @@
  * between the engines, and into PostgreSQL, etcd and ZooKeeper. `-- --bank` moves money between 1,000 accounts on
  * twelve shards, with the same faults, while audits read all accounts; `--commit-protocol 3pc` uses three-phase commit.
  * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults.
- * `-- --budgets` streams the jobs of 3,000 customers over the end of a period, with the same faults. `-- --grow` lets a
+ * `-- --plans` streams answers to 1,000 customers while workers and a node are killed and plans change, and checks the
+ * invoices. `-- --budgets` does without plans: holds and grants of 3,000 customers, over the end of a period. `-- --grow` lets a
  * cluster grow from one process to five and shrink to three, while the load rises and falls. `-- --disaster` kills a
  * cluster that archives its changes, deletes its disks, and restores it from the archive. `-- --paused-owner` shows how
  * a paused owner of a lock writes too late, and how a fence prevents it. `-- --datastore [URL]` lets a cluster in
@@ -22,6 +23,7 @@ import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
 import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
 import { describeGrowEvent, type GrowResult, runGrow } from "@quipu/examples/grow";
 import { type PausedOwnerResult, runPausedOwner } from "@quipu/examples/paused-owner";
+import { runPlans } from "@quipu/examples/plans/run";
 import { runSale, type SaleResult } from "@quipu/examples/sale";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 
@@ -33,6 +35,7 @@ const bankShards = 12;
 const defaultBuyers = 10_000;
 const saleSeats = 500;
 const saleShards = 5;
+const plans = { customers: 1_000, shards: 3 };
 const budgets = { customers: 3_000, shards: 3 };
 const disaster = { articles: 200, shards: 4, saleMs: 20_000 };
 /** Shows the counters that differ, if there are any. */
@@ -40,7 +43,7 @@ const differencesShownMax = 10;
 
 function usage(problem: string): never {
   console.error(
-    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --datastore [postgres://USER@HOST/DATABASE] [--seed N]\n             -- --paused-owner`,
+    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --plans [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --datastore [postgres://USER@HOST/DATABASE] [--seed N]\n             -- --paused-owner`,
   );
   process.exit(2);
 }
@@ -52,6 +55,7 @@ interface Arguments {
   readonly isTour: boolean;
   readonly isBank: boolean;
   readonly isSale: boolean;
+  readonly isPlans: boolean;
   readonly isBudgets: boolean;
   readonly isGrow: boolean;
   readonly isDisaster: boolean;
@@ -77,6 +81,7 @@ function readArguments(): Arguments {
         transfers: { type: "string" },
         sale: { type: "boolean", default: false },
         buyers: { type: "string" },
+        plans: { type: "boolean", default: false },
         budgets: { type: "boolean", default: false },
         grow: { type: "boolean", default: false },
         disaster: { type: "boolean", default: false },
@@ -99,16 +104,25 @@ function readArguments(): Arguments {
     const isCounting = values.tour || values.input !== undefined;
     const isPausedOwner = values["paused-owner"];
     const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
-    if ([...kinds, values.datastore].filter(Boolean).length > 1)
+    if ([...kinds, values.plans, values.datastore].filter(Boolean).length > 1)
       usage(
-        "choose one of --bank, --sale, --budgets, --grow, --disaster, --datastore, --paused-owner, and counting with --tour or --input",
+        "choose one of --bank, --sale, --plans, --budgets, --grow, --disaster, --datastore, --paused-owner, and counting with --tour or --input",
       );
     const [url] = positionals;
     if (positionals.length > (values.datastore ? 1 : 0)) usage("only --datastore takes a URL");
     const problem = values.datastore ? datastoreProblem(url) : undefined;
     if (problem !== undefined) usage(problem);
     const { input: file, tour: isTour, bank: isBank, sale: isSale, grow: isGrow, disaster: isDisaster } = values;
-    const kind = { isTour, isBank, isSale, isBudgets: values.budgets, isGrow, isDisaster, isPausedOwner };
+    const kind = {
+      isTour,
+      isBank,
+      isSale,
+      isPlans: values.plans,
+      isBudgets: values.budgets,
+      isGrow,
+      isDisaster,
+      isPausedOwner,
+    };
     return { input: file, hits, seed, ...kind, isDatastore: values.datastore, url, buyers, transfers, commitProtocol };
   } catch (error) {
     return usage((error as Error).message);
@@ -235,6 +249,7 @@ const {
   isTour,
   isBank,
   isSale,
+  isPlans,
   isBudgets,
   isGrow,
   isDisaster,
@@ -273,6 +288,37 @@ async function showSale(): Promise<boolean> {
   const result = await runSale(options, resources);
   reportSale(result);
   return result.differences.length === 0 && result.sold === saleSeats && result.held === 0;
+}
+
+async function showPlans(): Promise<boolean> {
+  console.log(
+    `${formatCount(plans.customers)} customers stream answers under their plans, on three nodes (seed ${seed})`,
+  );
+  const { counts, upgrades, crashed, invoices, faults } = await runPlans(
+    { ...plans, seed, output: process.stdout },
+    resources,
+  );
+  const count = (ending: keyof typeof counts): string => formatCount(counts[ending]);
+  console.log(
+    `\n${count("completed")} streams completed, ${count("disconnected")} lost their caller, and ${count("stopped")} were stopped at a limit`,
+  );
+  console.log(`${count("limited")} requests got 429, ${count("unpaid")} got 402, and ${upgrades} customers upgraded`);
+  console.log(
+    `${count("crashed")} died with their worker after ${formatCount(crashed.delivered)} tokens: ${formatCount(crashed.reported)} were already booked, and another process booked the rest\n`,
+  );
+  const columns = ["invoice for", { right: "included" }, { right: "paid" }, { right: "debt" }, { right: "ledger" }];
+  const largest = invoices.toSorted((left, right) => right.ledger - left.ledger).slice(0, 5);
+  const rows = largest.map(({ customer, included, paid, debt, ledger }) => [
+    customer,
+    ...[included, paid, debt, ledger].map(formatCount),
+  ]);
+  console.log(`${formatTable(columns, rows)}\n`);
+  if (faults.length === 0)
+    console.log(
+      `all ${formatCount(invoices.length)} invoices are final and equal an independent ledger: nothing lost, nothing charged twice`,
+    );
+  for (const fault of faults.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${fault}`);
+  return faults.length === 0;
 }
 
 async function showBudgets(): Promise<boolean> {
@@ -351,6 +397,7 @@ async function showCounting(): Promise<boolean> {
 function show(): Promise<boolean> {
   if (isBank) return showBank();
   if (isSale) return showSale();
+  if (isPlans) return showPlans();
   if (isBudgets) return showBudgets();
   if (isGrow) return showGrow();
   if (isDatastore) return showDatastore();

@@ -3,14 +3,14 @@
  * are killed, payments are refunded and plans change. An independent ledger, which knows only what each job used and when
  * it reserved that, says what every credit and every invoice must be.
  */
-import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
-import { type Amounts, type Client, connect, type Hold, isFailureOf, type UsageWindow } from "quipudb-client";
+import { type Amounts, type Client, type Hold, isFailureOf, type UsageWindow } from "quipudb-client";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";
+import { startShardedCluster } from "./sharded-cluster.ts";
 import { WriteProbe } from "./write-probe.ts";
 
 export interface BudgetOptions {
@@ -82,16 +82,7 @@ interface Customer {
 }
 
 export async function runBudgets(options: BudgetOptions, resources: DemoResources): Promise<BudgetResult> {
-  const cluster = await LocalCluster.prepare({
-    directory: resources.directory,
-    nodes: 3,
-    startTimeoutMs: 2 * requestTimeoutMs,
-    extraArguments: ["--log-level", "error", "--shards", String(options.shards)],
-  });
-  resources.cluster = cluster;
-  await cluster.startNodes();
-  const client = await connect(cluster.url, { requestTimeoutMs });
-  resources.client = client;
+  const { cluster, client } = await startShardedCluster(options.shards, requestTimeoutMs, resources);
   const gateway = new Gateway(client, options);
   await gateway.open();
   const probe = new WriteProbe(client);
