@@ -198,7 +198,7 @@ export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
 export type { Lookups } from "@quipu/tables/retained/lookups";
 export { allWindows } from "./access/window-history.ts";
-export { isPlanDatabase, planDatabaseOf } from "@quipu/tables/common/field-name";
+export { planDatabaseOf } from "@quipu/tables/common/field-name";
 export { type Attribute, planHoldOf } from "@quipu/tables/holds/pass";
 export {
   type Limit,
@@ -214,7 +214,7 @@ export { isDecision } from "./operations/plans.ts";
 export { needsShared } from "./plans/head.ts";
 export type { Admit, Demand, Report } from "./plans/request.ts";
 export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";
-export { type CheckedPlans, checkPlans, prefixOfPlans } from "./book/check-plans.ts";
+export { type CheckedPlans, checkPlans } from "./book/check-plans.ts";
 export { bookAt, compilePlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
 export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";
 export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";

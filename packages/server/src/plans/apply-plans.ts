@@ -35,8 +35,6 @@ import { zones } from "../rules/zones.ts";
 import { keyText } from "../users/authorizing-handler.ts";
 import { type CustomerCounts, planChanges } from "./plan-changes.ts";
 
-export { prefixOfPlans } from "@quipu/state";
-
 /** The number of attempts while others apply plans to the same prefix. */
 const attemptsMax = 8;
 

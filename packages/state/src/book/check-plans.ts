@@ -78,7 +78,7 @@ const limitFields = [
 type LimitFields = Readonly<Partial<Record<(typeof limitFields)[number], unknown>>>;
 
 /** Returns the prefix of a file that is not checked yet. Throws INVALID_ARGUMENT. */
-export function prefixOfPlans(file: unknown): string {
+function prefixOfPlans(file: unknown): string {
   const { prefix = "api:" } = fieldsAt("", file, fileFields);
   prefixAt("prefix", prefix);
   return prefix as string;

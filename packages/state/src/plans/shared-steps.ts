@@ -11,14 +11,14 @@ import { idOfPart } from "@quipu/tables/holds/hold";
 import { planHoldName, planHoldOf } from "@quipu/tables/holds/pass";
 import { sharedTag } from "@quipu/tables/rules/plans";
 import { bytesOf, itemsOf, numberOf } from "../common/outcome-parts.ts";
-import type { Operation } from "../operations/operations.ts";
 import { type Verdict, verdicts } from "./gauge.ts";
 import { headOf, type Question, questionOf } from "./head.ts";
 import { type Admit, isSame, type Report } from "./request.ts";
-import type { TakeTicket } from "./shared.ts";
+import type { FollowPass, TakeTicket } from "./shared.ts";
 import { verdictOutcomes } from "./verdict.ts";
 
-export type SharedSteps<Result> = Generator<Operation & KeyName, Result, OutcomeValue>;
+type Step = Admit | Report | TakeTicket | FollowPass | ({ readonly type: "passHead" } & KeyName);
+export type SharedSteps<Result> = Generator<Step, Result, OutcomeValue>;
 
 /** What the steps need of their node. */
 export interface SharingNode {

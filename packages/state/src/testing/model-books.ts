@@ -5,7 +5,8 @@ import type { WindowRange } from "../access/window-history.ts";
 import type { Operation } from "../operations/operations.ts";
 import { type ModelHold, type ModelPortion } from "./model-held.ts";
 import { ruled } from "./model-rules.ts";
-import { type Counter, type ModelState, type ModelWindow, namesIn, slotOf } from "./model-state.ts";
+import type { Counter } from "./model-counter.ts";
+import { type ModelState, type ModelWindow, namesIn, slotOf } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, text } from "./replies.ts";
 import { textOf } from "./text.ts";
 

@@ -4,7 +4,8 @@ import type { Operation } from "../operations/operations.ts";
 import { amountsHeldOf, heldOf } from "./model-held.ts";
 import { ruled } from "./model-rules.ts";
 import { refusedValue } from "./model-refusals.ts";
-import { type Counter, type ModelGrant, type ModelState, spent } from "./model-state.ts";
+import type { Counter, ModelGrant } from "./model-counter.ts";
+import { type ModelState, spent } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, text } from "./replies.ts";
 import { keysOf, textOf } from "./text.ts";
 

@@ -18,7 +18,8 @@ import {
 import { isOutside, ruled } from "./model-rules.ts";
 import { drainingRate, rateFor } from "./model-rates.ts";
 import { refusedValue } from "./model-refusals.ts";
-import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
+import type { Counter } from "./model-counter.ts";
+import { fits, type ModelState, spent } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
 import { bytesOf, commandText, textOf } from "./text.ts";
 

@@ -1,7 +1,8 @@
 /** Models one limit of one customer: what it has left, whether an amount fits, and its row in an answer. */
-import type { Limit, Terms } from "@quipu/tables/rules/plans";
+import type { Limit } from "@quipu/tables/rules/plans";
 import { lengthMsOf } from "@quipu/tables/rules/window";
 import { heldOf, type ModelHold, type ModelPortion } from "./model-held.ts";
+import type { ModelTerms } from "./model-pass.ts";
 import { type Customer, limitOf } from "./model-plans.ts";
 import { drainedToAtMs, rateFor } from "./model-rates.ts";
 import { ruled } from "./model-rules.ts";
@@ -14,12 +15,6 @@ export const least = (...all: bigint[]): bigint => all.reduce((left, right) => (
 export const most = (...all: bigint[]): bigint => all.reduce((left, right) => (left > right ? left : right));
 export const sumOf = (all: readonly { readonly delta: bigint }[]): bigint =>
   all.reduce((sum, { delta }) => sum + delta, 0n);
-
-/** What a limit allows a pass. */
-export interface ModelTerms extends Omit<Terms, "size" | "paidMax"> {
-  readonly size: bigint;
-  readonly paidMax: bigint;
-}
 
 export type Refusal = { readonly verdict: "WAIT"; readonly retryMs: number } | { readonly verdict: "PAY" | "NEVER" };
 

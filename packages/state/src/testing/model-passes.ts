@@ -8,7 +8,8 @@ import { bookInWindow } from "./model-books.ts";
 import { endGrants } from "./model-grants.ts";
 import type { ModelHold, ModelPortion } from "./model-held.ts";
 import { endOf, lookedAt } from "./model-holds.ts";
-import { least, limitsOfPlan, ModelLimit, type ModelTerms, most, type Refusal } from "./model-limits.ts";
+import { least, limitsOfPlan, ModelLimit, most, type Refusal } from "./model-limits.ts";
+import type { Admitted, Amounts, Attributes, ModelPass } from "./model-pass.ts";
 import { type Customer, customerOf, sharedTag } from "./model-plans.ts";
 import { withNewRates } from "./model-rates.ts";
 import type { ModelState } from "./model-state.ts";
@@ -18,35 +19,6 @@ import { textOf } from "./text.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
 type Request = Variant<"admit" | "report">;
-type Amounts = ReadonlyMap<string, bigint>;
-type Attributes = ReadonlyMap<string, string>;
-
-/** A limit as it has admitted a pass, and where the known amount went. */
-interface Admitted extends ModelTerms {
-  readonly tag: string;
-  readonly windowEndMs: number;
-  readonly included: bigint;
-  readonly paid: bigint;
-}
-
-export interface ModelPass {
-  readonly database: number;
-  readonly customer: string;
-  /** The id of its hold, which it has while it is open or lapsed. */
-  readonly holdId: string;
-  readonly state: "open" | "lapsed" | "expired" | "admitted" | "finished" | "canceled";
-  readonly admittedAtMs: number;
-  /** The time at which it is forgotten, once it has no hold. */
-  readonly keptUntilMs: number;
-  readonly isLate: boolean;
-  readonly attributes: Attributes;
-  readonly limits: readonly Admitted[];
-  /** By meter: what was booked at the admission, the estimate then and now, and the highest total. */
-  readonly known: Amounts;
-  readonly first: Amounts;
-  readonly estimate: Amounts;
-  readonly used: Amounts;
-}
 
 const hourMs = 3_600_000;
 const dayMs = 24 * hourMs;

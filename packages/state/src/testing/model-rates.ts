@@ -1,28 +1,31 @@
 /** Models counters that drain. Unlike the machine, it computes all their values again whenever the time or a rule changes. */
+import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import type { Rate } from "@quipu/tables/rules/rate";
-import { openHoldsOn } from "./model-held.ts";
+import type { RuleList } from "@quipu/tables/rules/rule";
+import type { Counter, ModelDrain } from "./model-counter.ts";
+import { type ModelHold, openHoldsOn } from "./model-held.ts";
 import { rateOf } from "./model-rules.ts";
-import type { Counter, ModelState } from "./model-state.ts";
-import type { Value } from "./replies.ts";
 
-export interface ModelDrain {
-  /** The value at the last change, the time of that change, and the fraction that had drained, times the interval. */
-  readonly value: Value;
-  readonly atMs: number;
-  readonly remainder: bigint;
-  /** The time at which the counter is next checked for being empty. Undefined if it has not drained yet. */
-  readonly dueMs: number | undefined;
+/** The members of the model's state that rates use. */
+interface State {
+  readonly counters: Map<string, Counter>;
+  readonly changed: Set<string>;
+  readonly holds: ReadonlyMap<string, ModelHold>;
+  readonly rules: RuleList;
+  readonly logTimeMs: number;
+  get(database: number, key: string): Counter | undefined;
+  ownRule(database: number, key: string): KeyRule;
 }
 
 const abs = (amount: bigint): bigint => (amount < 0n ? -amount : amount);
 const roundedUp = (amount: bigint, unit: number): bigint => (amount + BigInt(unit) - 1n) / BigInt(unit);
 
-export function rateFor(state: ModelState, database: number, key: string): Rate | undefined {
+export function rateFor(state: State, database: number, key: string): Rate | undefined {
   return rateOf(state.rules, database, key, state.ownRule(database, key));
 }
 
 /** Returns the rate of a counter that drains. */
-export function drainingRate(state: ModelState, { database, key, value, grants = [] }: Counter): Rate | undefined {
+export function drainingRate(state: State, { database, key, value, grants = [] }: Counter): Rate | undefined {
   const hasGrants = grants.some(({ left, pending }) => left + pending > 0n);
   return typeof value === "string" || hasGrants ? undefined : rateFor(state, database, key);
 }
@@ -42,7 +45,7 @@ export function drainedToAtMs(drain: ModelDrain, rate: Rate, size: bigint): numb
 }
 
 /** Returns the counter with its present value and expiry. */
-function drained(state: ModelState, counter: Counter): Counter {
+function drained(state: State, counter: Counter): Counter {
   const [{ drain }, rate] = [counter, drainingRate(state, counter)];
   if (drain === undefined || rate === undefined) return counter;
   const size = roundedUp(levelAt(drain, rate, state.logTimeMs), rate.intervalMs);
@@ -56,7 +59,7 @@ function drained(state: ModelState, counter: Counter): Counter {
   return { ...counter, value, expiresAtMs: Math.max(dueMs, emptyAtMs), drain: { ...drain, dueMs } };
 }
 
-export function drainAll(state: ModelState): void {
+export function drainAll(state: State): void {
   for (const [name, counter] of state.counters) {
     if (counter.drain === undefined) continue;
     const next = drained(state, counter);
@@ -66,7 +69,7 @@ export function drainAll(state: ModelState): void {
 }
 
 /** Runs a change of the rules, under which each counter drains again from its last change. */
-export function withNewRates<Result>(state: ModelState, change: () => Result): Result {
+export function withNewRates<Result>(state: State, change: () => Result): Result {
   for (const [name, counter] of state.counters) {
     const { drain } = counter;
     if (drain === undefined || drainingRate(state, counter) === undefined) continue;
@@ -85,7 +88,7 @@ export function withNewRates<Result>(state: ModelState, change: () => Result): R
 }
 
 /** Returns a counter that has got a new value. The fraction stays, unless the counter was empty or changes its sign. */
-export function afterWrite(state: ModelState, before: Counter | undefined, counter: Counter): Counter {
+export function afterWrite(state: State, before: Counter | undefined, counter: Counter): Counter {
   const [{ value }, rate] = [counter, drainingRate(state, counter)];
   if (rate === undefined) return counter;
   const old = before?.drain !== undefined && (before.value as bigint) * (value as bigint) > 0n ? before : undefined;
@@ -95,7 +98,7 @@ export function afterWrite(state: ModelState, before: Counter | undefined, count
 }
 
 /** Gives a counter that was just moved to this key the fraction with which it keeps its end, if there is one. */
-export function keepEnd(state: ModelState, database: number, key: string, endMs: number = -1): void {
+export function keepEnd(state: State, database: number, key: string, endMs: number = -1): void {
   const counter = state.get(database, key);
   const rate = counter && drainingRate(state, counter);
   if (counter?.drain === undefined || rate === undefined) return;

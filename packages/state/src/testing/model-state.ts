@@ -7,51 +7,14 @@ import { removalBucket } from "@quipu/tables/counters/removals";
 import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { lengthMsOf, replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
+import type { Counter, ModelGrant } from "./model-counter.ts";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
-import type { ModelPass } from "./model-passes.ts";
+import type { ModelPass } from "./model-pass.ts";
 import { plannedLimit, plannedRule } from "./model-plans.ts";
-import { afterWrite, drainingRate, type ModelDrain, rateFor } from "./model-rates.ts";
+import { afterWrite, drainingRate, rateFor } from "./model-rates.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import { error, type Expected, type Value } from "./replies.ts";
 import { bytesOf, hashOf, textOf } from "./text.ts";
-
-export interface Counter {
-  readonly database: number;
-  readonly key: string;
-  readonly value: Value;
-  readonly expiresAtMs: number | undefined;
-  /** `lsn-index` of the last change. */
-  readonly version: string;
-  /** A number that is unique to each counter ever created, even under the same key. */
-  readonly born: number;
-  /** Set for a collection. The fields of a hash are counters in database 32 and above. */
-  readonly type?: "hash" | "set" | "zset" | undefined;
-  /** The scores of a sorted set. Those of a set are 0. */
-  readonly members?: ReadonlyMap<string, number> | undefined;
-  /** The properties of its rule that have warned, and will not do so again yet. */
-  readonly warned?: readonly string[];
-  readonly grants?: readonly ModelGrant[];
-  readonly drain?: ModelDrain | undefined;
-}
-
-/** A grant stays with its counter for good. Each part of its amount is counted by itself. */
-export interface ModelGrant {
-  readonly id: string;
-  readonly amount: bigint;
-  readonly pending: bigint;
-  /** Includes what is held. */
-  readonly left: bigint;
-  readonly spent: bigint;
-  readonly expired: bigint;
-  readonly revoked: bigint;
-  readonly startsAtMs: number;
-  readonly expiresAtMs: number;
-  /** The serial number of its end or its revocation, once that has come. */
-  readonly endedAt: number | undefined;
-  /** If it was revoked: what was left of the grants that would have been spent before it. */
-  readonly ahead: bigint;
-  readonly revocation: 0 | 1 | 2;
-}
 
 /** Takes `amount` from the first grants. Each portion of a hold takes from those that ended after its serial number first. */
 export function spent(

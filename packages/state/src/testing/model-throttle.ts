@@ -2,7 +2,8 @@
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
 import type { Throttle } from "../operations/buckets.ts";
 import { refusedValue } from "./model-refusals.ts";
-import { type Counter, fits, type ModelState } from "./model-state.ts";
+import type { Counter } from "./model-counter.ts";
+import { fits, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer } from "./replies.ts";
 import { textOf } from "./text.ts";
 

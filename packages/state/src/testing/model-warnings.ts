@@ -3,7 +3,8 @@
  * tenth.
  */
 import type { RuleList } from "@quipu/tables/rules/rule";
-import type { Counter, ModelState } from "./model-state.ts";
+import type { Counter } from "./model-counter.ts";
+import type { ModelState } from "./model-state.ts";
 
 function hasWarnings({ rules }: RuleList): boolean {
   return rules.some(({ warnBelow = null, warnAbove = null }) => warnBelow !== null || warnAbove !== null);

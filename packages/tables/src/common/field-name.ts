@@ -77,10 +77,6 @@ export function periodDatabaseOf(clientDatabase: number): number {
   return firstPeriodDatabase + clientDatabase;
 }
 
-export function isPlanDatabase(database: number): boolean {
-  return database >= firstPlanDatabase && database < databaseEnd;
-}
-
 export function planDatabaseOf(clientDatabase: number): number {
   return firstPlanDatabase + clientDatabase;
 }

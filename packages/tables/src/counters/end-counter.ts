@@ -6,9 +6,11 @@ import { enterWindow, hasEnded, type WindowCounters } from "../rules/window-entr
 import type { ExpiryHeap } from "../storage/expiry-heap.ts";
 import type { EndContext } from "../storage/state-table.ts";
 import type { ClosedWindows } from "./closed-windows.ts";
+import type { DrainingCounters } from "./draining-counters.ts";
 
 /** The members of the counter table that this module uses. */
 interface Counters extends WindowCounters {
+  readonly rates: DrainingCounters;
   readonly expiry: ExpiryHeap;
   readonly fields: HashFields;
   readonly windows: ClosedWindows;

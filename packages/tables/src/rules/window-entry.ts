@@ -1,15 +1,25 @@
 /** Gives counters that are older than a rule its windows or its rate: see windows.ts. */
 import type { Position } from "../common/keys.ts";
-import type { DrainingCounters } from "../counters/draining-counters.ts";
 import type { Periods } from "./periods.ts";
+import type { Rate } from "./rate.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import type { RuleTable } from "./rule-table.ts";
+
+/** The members of the table of draining counters that this module uses. */
+interface Rates {
+  has(id: number): boolean;
+  rateOf(id: number): Rate | null;
+  drains(id: number): boolean;
+  start(id: number, fromMs: number): void;
+  endMs(id: number): number;
+  outlasts(id: number, timeMs: number): boolean;
+}
 
 /** The members of the counter table that this module uses. */
 export interface WindowCounters {
   readonly rules: RuleTable;
   readonly periods: Periods;
-  readonly rates: DrainingCounters;
+  readonly rates: Rates;
   ruleOf(id: number): EffectiveRule;
   versionLsn(id: number): number;
   versionIndex(id: number): number;
