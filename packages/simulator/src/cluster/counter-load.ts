@@ -46,7 +46,7 @@ export class CounterLoad implements Load {
     this.#history = history;
     const { seed, split, swarm, hosts, scheduler } = options;
     this.#observations = new Observations(history, () => scheduler.nowUs, seed);
-    this.#workload = new Workload(split(), swarm, (key) => history.versionOf(key));
+    this.#workload = new Workload(split(), swarm, history);
     this.#seats = Array.from({ length: swarm.clients }, (_, i) => {
       const { trace, guard } = options;
       const client = new SimulatedClient({

@@ -26,11 +26,11 @@ export class RuleWorkload {
   /** All keys that may have a rule. */
   readonly #keys: readonly Uint8Array[];
   readonly #books: BookCommands;
-  readonly #hasRates: boolean;
+  readonly #hasRates: () => boolean;
   #version = 0;
 
-  /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. `hasRates` needs feature level 3. */
-  constructor(random: Random, otherKeys: readonly string[], hasRates: boolean) {
+  /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. Rates wait for the end of an upgrade. */
+  constructor(random: Random, otherKeys: readonly string[], hasRates: () => boolean) {
     this.#hasRates = hasRates;
     this.#random = random;
     this.#keys = [...quotaKeys, ...paceKeys, ...usageKeys, ...otherKeys].map(bytesOf);
@@ -44,7 +44,7 @@ export class RuleWorkload {
     if (kind === 0) return this.#change();
     // A node sends this command after a change of the rules.
     if (kind === 1) return this.#settling();
-    if (this.#hasRates && random.chance(1, 3)) return this.#paced();
+    if (this.#hasRates() && random.chance(1, 3)) return this.#paced();
     if (random.chance(1, 2)) return this.#books.next(nowMs);
     const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
     if (kind === 3) {
@@ -78,7 +78,7 @@ export class RuleWorkload {
       { database: 0, prefix: bytesOf("q"), maximum: quota, window, warnAbove },
       ...this.#books.rules(),
     ];
-    if (this.#hasRates) {
+    if (this.#hasRates()) {
       const rate = { amount: 3 + random.below(20), intervalMs: 1_000 };
       rules.push({ database: 0, prefix: bytesOf("r"), maximum: quota, rate });
       rules.push({ database: 0, prefix: bytesOf("f"), maximum: quota, window: { ...window, fromFirstUse: true } });

@@ -13,6 +13,7 @@ import {
   type Position,
   type ReadOperation,
   type Watch,
+  version2Level,
   type WriteOperation,
 } from "@quipu/state";
 import { bytesOf, textOf } from "../text.ts";
@@ -41,6 +42,13 @@ export interface WorkloadShape {
   readonly usesHashes: boolean;
 }
 
+/** What clients know of the committed records. */
+interface KnownLog {
+  readonly featureLevel: number;
+  /** Returns the version of a key in database 0, as a client may have just read it. */
+  versionOf(key: string): Position;
+}
+
 /** All keys that {@link Workload} mixes: hot and cold. */
 function mixedKeys({ coldKeys }: WorkloadShape): readonly string[] {
   const named = (family: string, count: number): string[] => Array.from({ length: count }, (_, i) => `${family}${i}`);
@@ -50,7 +58,7 @@ function mixedKeys({ coldKeys }: WorkloadShape): readonly string[] {
 export class Workload {
   readonly #random: Random;
   readonly #swarm: WorkloadShape;
-  readonly #versionOf: (key: string) => Position;
+  readonly #log: KnownLog;
   /** Undefined if the run has no rules. */
   readonly rules: RuleWorkload | undefined;
   /** Bounded keys whose bounds some client knows to be set. */
@@ -59,12 +67,12 @@ export class Workload {
   readonly #holds: string[] = [];
   #holdCount = 0;
 
-  /** `versionOf` returns the version of a key in database 0, as a client may have just read it. */
-  constructor(random: Random, swarm: WorkloadShape, versionOf: (key: string) => Position) {
-    this.#versionOf = versionOf;
+  constructor(random: Random, swarm: WorkloadShape, log: KnownLog) {
+    this.#log = log;
     this.#random = random;
     this.#swarm = swarm;
-    this.rules = swarm.changesRules ? new RuleWorkload(random, mixedKeys(swarm), !swarm.upgrades) : undefined;
+    const hasRates = (): boolean => !swarm.upgrades || log.featureLevel >= version2Level;
+    this.rules = swarm.changesRules ? new RuleWorkload(random, mixedKeys(swarm), hasRates) : undefined;
   }
 
   /** Returns the commands that set the bounds. Clients repeat them until they are acknowledged. */
@@ -252,7 +260,7 @@ export class Workload {
   /** Returns a watch on a key, which may change before the transaction is applied. */
   #watch(): Watch {
     const key = this.#mixedKey();
-    return { database: 0, key: bytesOf(key), version: this.#versionOf(key) };
+    return { database: 0, key: bytesOf(key), version: this.#log.versionOf(key) };
   }
 
   #mixedKey(): string {
@@ -322,7 +330,7 @@ export class Workload {
         ? { type: "absent" }
         : random.chance(1, 2)
           ? { type: "value", value: random.below(4) }
-          : { type: "version", version: this.#versionOf(textOf(key)) },
+          : { type: "version", version: this.#log.versionOf(textOf(key)) },
       value: random.below(4),
     };
   }

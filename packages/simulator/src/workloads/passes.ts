@@ -340,10 +340,13 @@ export class PassWorkload implements MixedWorkload {
   async #read(customer: Customer): Promise<void> {
     const { effects } = this.#options;
     const hadFinals = customer.finals.size > 0;
+    const admitted = customer.passes.filter(({ granted }) => granted > 0).length;
     const verify = expectStatement(customer, false);
     const statement = statementOf(await this.#ask(readOf(customer)));
     verify(statement, this.#latestMs);
     const periods = [...statement.periods.values()];
+    if (statement.pace < admitted) effects.count("counter drained");
+    if (statement.session < admitted) effects.count("first-use window ended");
     if (hadFinals) effects.count("final period read");
     if (periods.some(({ paid }) => paid > 0)) effects.count("credit paid beyond an allowance");
     if (periods.some(({ debt }) => debt > 0)) effects.count("debt booked");

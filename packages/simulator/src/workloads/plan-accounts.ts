@@ -148,6 +148,8 @@ export function checkAdmissions(team: Team, nowMs: number, version: number): voi
 
 /** The counters of a customer at one moment. */
 export interface Statement {
+  readonly pace: number;
+  readonly session: number;
   readonly calls: number;
   readonly budget: number;
   readonly credit: number;
@@ -196,7 +198,8 @@ export function statementOf(outcome: OutcomeValue): Statement {
     }
   }
   const valueOf = (name: string): number => values.get(name) ?? 0;
-  return { calls: valueOf("calls"), budget: valueOf("budget"), credit: valueOf("credit"), periods };
+  const [pace, session] = [valueOf("pace"), valueOf("session")];
+  return { pace, session, calls: valueOf("calls"), budget: valueOf("budget"), credit: valueOf("credit"), periods };
 }
 
 /**
