@@ -48,19 +48,16 @@ function usage(problem: string): never {
   process.exit(2);
 }
 
+const kinds = ["bank", "sale", "plans", "budgets", "grow", "disaster", "datastore", "paused-owner"] as const;
+type Kind = (typeof kinds)[number];
+
 interface Arguments {
   readonly input: string | undefined;
   readonly hits: number;
   readonly seed: number;
   readonly isTour: boolean;
-  readonly isBank: boolean;
-  readonly isSale: boolean;
-  readonly isPlans: boolean;
-  readonly isBudgets: boolean;
-  readonly isGrow: boolean;
-  readonly isDisaster: boolean;
-  readonly isPausedOwner: boolean;
-  readonly isDatastore: boolean;
+  /** Undefined for counting. */
+  readonly kind: Kind | undefined;
   /** The URL after `--datastore`, if there is one. */
   readonly url: string | undefined;
   readonly buyers: number;
@@ -102,28 +99,24 @@ function readArguments(): Arguments {
     const buyers = Number(values.buyers ?? defaultBuyers);
     if (!Number.isSafeInteger(buyers) || buyers < 1_000) usage("--buyers must be an integer, 1000 or more");
     const isCounting = values.tour || values.input !== undefined;
-    const isPausedOwner = values["paused-owner"];
-    const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
-    if ([...kinds, values.plans, values.datastore].filter(Boolean).length > 1)
-      usage(
-        "choose one of --bank, --sale, --plans, --budgets, --grow, --disaster, --datastore, --paused-owner, and counting with --tour or --input",
-      );
+    const chosen = kinds.filter((each) => values[each]);
+    if (chosen.length + Number(isCounting) > 1)
+      usage(`choose one of --${kinds.join(", --")}, and counting with --tour or --input`);
     const [url] = positionals;
     if (positionals.length > (values.datastore ? 1 : 0)) usage("only --datastore takes a URL");
     const problem = values.datastore ? datastoreProblem(url) : undefined;
     if (problem !== undefined) usage(problem);
-    const { input: file, tour: isTour, bank: isBank, sale: isSale, grow: isGrow, disaster: isDisaster } = values;
-    const kind = {
-      isTour,
-      isBank,
-      isSale,
-      isPlans: values.plans,
-      isBudgets: values.budgets,
-      isGrow,
-      isDisaster,
-      isPausedOwner,
+    return {
+      input: values.input,
+      hits,
+      seed,
+      isTour: values.tour,
+      kind: chosen[0],
+      url,
+      buyers,
+      transfers,
+      commitProtocol,
     };
-    return { input: file, hits, seed, ...kind, isDatastore: values.datastore, url, buyers, transfers, commitProtocol };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -242,24 +235,7 @@ function isEqual(result: DemoResult): boolean {
   return result.differences.length === 0 && result.surplusKeys === 0;
 }
 
-const {
-  input,
-  hits,
-  seed,
-  isTour,
-  isBank,
-  isSale,
-  isPlans,
-  isBudgets,
-  isGrow,
-  isDisaster,
-  isPausedOwner,
-  isDatastore,
-  url,
-  buyers,
-  transfers,
-  commitProtocol,
-} = readArguments();
+const { kind, input, hits, seed, isTour, url, buyers, transfers, commitProtocol } = readArguments();
 const resources = new DemoResources();
 const interruption = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
@@ -394,19 +370,20 @@ async function showCounting(): Promise<boolean> {
   return isEqual(result);
 }
 
-function show(): Promise<boolean> {
-  if (isBank) return showBank();
-  if (isSale) return showSale();
-  if (isPlans) return showPlans();
-  if (isBudgets) return showBudgets();
-  if (isGrow) return showGrow();
-  if (isDatastore) return showDatastore();
-  if (isPausedOwner) return showPausedOwner();
-  return isDisaster ? showDisaster() : showCounting();
-}
+const shows: Readonly<Record<Kind | "counting", () => Promise<boolean>>> = {
+  bank: showBank,
+  sale: showSale,
+  plans: showPlans,
+  budgets: showBudgets,
+  grow: showGrow,
+  disaster: showDisaster,
+  datastore: showDatastore,
+  "paused-owner": showPausedOwner,
+  counting: showCounting,
+};
 
 try {
-  process.exitCode = (await show()) ? 0 : 1;
+  process.exitCode = (await shows[kind ?? "counting"]()) ? 0 : 1;
 } catch (error) {
   // After Ctrl-C, the demo fails only because its nodes were killed.
   if (!interruption.signal.aborted) console.error(error instanceof QuipuError ? error.message : error);
