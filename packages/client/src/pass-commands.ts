@@ -42,7 +42,7 @@ class RespDecision implements Decision {
 }
 
 export function limitStateOf(row: ReplyValue): LimitState {
-  const [name, size, left, resetAfterMs, windowMs, credit, refusal, isEnforced] = itemsOf(row);
+  const [name, size, left, resetAfterMs, windowMs, credit, refusal, isEnforced, isShared] = itemsOf(row);
   return {
     name: textOf(name) ?? "",
     size: readInteger(size) ?? null,
@@ -52,6 +52,7 @@ export function limitStateOf(row: ReplyValue): LimitState {
     credit: readInteger(credit) ?? null,
     refusal: textOf(refusal) as LimitState["refusal"],
     isEnforced: isEnforced === 1,
+    isShared: isShared === 1,
   };
 }
 

@@ -23,6 +23,8 @@ export interface ShownLimit {
   /** Null unless this limit refuses the request. */
   readonly refusal: string | null;
   readonly isEnforced: boolean;
+  /** True for a limit of all customers together. The response has neither its name nor its numbers. */
+  readonly isShared: boolean;
 }
 
 export interface ShownDecision {
@@ -37,7 +39,7 @@ export interface DecisionProblem {
   readonly title: string;
   readonly status: number;
   readonly detail: string;
-  /** The names of the limits that refused. */
+  /** The names of the customer's own limits that refused. */
   readonly "violated-policies": readonly string[];
 }
 
@@ -47,11 +49,14 @@ export function decisionStatus(verdict: Verdict): (typeof statuses)[Verdict] {
   return statuses[verdict];
 }
 
+/** A shared limit would tell every customer the operator's capacity, and how busy the others are. */
+const isShown = ({ isEnforced, isShared }: ShownLimit): boolean => isEnforced && !isShared;
+
 /** Returns `RateLimit`, `RateLimit-Policy` and `Retry-After`, as far as they apply. Limits that never refuse are left out. */
 export function decisionHeaders({ verdict, retryAfterMs, limits }: ShownDecision): Record<string, string> {
   const policies: RatePolicy[] = [];
-  for (const { name, size, left, credit, resetAfterMs, windowMs, isEnforced } of limits) {
-    if (!isEnforced || size === null || left === null) continue;
+  for (const { name, size, left, credit, resetAfterMs, windowMs } of limits.filter(isShown)) {
+    if (size === null || left === null) continue;
     policies.push({
       name,
       quota: size,
@@ -69,11 +74,14 @@ export function decisionHeaders({ verdict, retryAfterMs, limits }: ShownDecision
 /** Returns undefined if the request is allowed. */
 export function decisionProblem({ verdict, retryAfterMs, limits }: ShownDecision): DecisionProblem | undefined {
   if (verdict === "ALLOWED") return undefined;
-  const names = limits.filter(({ isEnforced, refusal }) => isEnforced && refusal !== null).map(({ name }) => name);
+  const names = limits.filter((limit) => isShown(limit) && limit.refusal !== null).map(({ name }) => name);
   const which = names.length === 0 ? "" : ` (${names.join(", ")})`;
   const retry = `Retry in ${retrySeconds(retryAfterMs)} s.`;
   const [type, title, detail] = {
-    WAIT: ["quota-exceeded", "Limit reached", `A limit is reached${which}. ${retry}`],
+    WAIT:
+      names.length === 0
+        ? ["temporary-reduced-capacity", "At capacity", `The service is at capacity. ${retry}`]
+        : ["quota-exceeded", "Limit reached", `A limit is reached${which}. ${retry}`],
     NEVER: ["quota-exceeded", "Request exceeds a limit", `The request exceeds a limit${which}. Waiting will not help.`],
     PAY: ["quota-exceeded", "Payment required", `The allowance is used up${which}. Add credit or change the plan.`],
     UNAVAILABLE: ["temporary-reduced-capacity", "Temporarily unavailable", `Limits cannot be checked now. ${retry}`],

@@ -45,7 +45,7 @@ export const resultFields = {
    * One limit of a decision. `credit` is what an allowance could admit beyond itself. `refusal` is the verdict of the limit,
    * also if it is not enforced, or nil if the request fits.
    */
-  decidedLimit: ["name", "size", "left", "resetAfterMs", "windowMs", "credit", "refusal", "isEnforced"],
+  decidedLimit: ["name", "size", "left", "resetAfterMs", "windowMs", "credit", "refusal", "isEnforced", "isShared"],
   /** Q.LIMITS. A `decidedLimit` follows for each limit, and ends with the number of requests that it would have refused. */
   limits: ["plan", "isOwnPlan"],
   /** A step of Q.ERASE after which its node goes on. */

@@ -4,7 +4,7 @@ import { decisionHeaders, decisionProblem, decisionStatus, type ShownLimit } fro
 
 function limit(name: string, fields: Partial<ShownLimit>): ShownLimit {
   const none = { credit: null, resetAfterMs: null, windowMs: null, refusal: null };
-  return { name, size: 10, left: 4, isEnforced: true, ...none, ...fields };
+  return { name, size: 10, left: 4, isEnforced: true, isShared: false, ...none, ...fields };
 }
 
 describe("the response to a decision", () => {
@@ -14,6 +14,7 @@ describe("the response to a decision", () => {
       limit("running", { left: -2n }),
       limit("monthly", { size: 10n ** 15n, left: 0, credit: 7n, windowMs: 60_000, resetAfterMs: 1_001 }),
       limit("trial", { isEnforced: false, refusal: "WAIT" }),
+      limit("provider", { isShared: true }),
       limit("endless", { size: null, left: null }),
     ];
     const decision = { verdict: "ALLOWED", retryAfterMs: null, limits } as const;

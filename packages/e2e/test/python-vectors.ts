@@ -28,6 +28,7 @@ const decision = fc.record({
       credit: fc.option(signed),
       refusal: fc.constantFrom(null, "WAIT", "PAY", "NEVER"),
       isEnforced: fc.boolean(),
+      isShared: fc.boolean(),
     }),
     { maxLength: 4 },
   ),

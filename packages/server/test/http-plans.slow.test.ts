@@ -99,6 +99,11 @@ test.each([1, 3])(
     );
     expect(Number(waiting.headers["retry-after"])).toBeGreaterThan(43_000);
     expect(waiting.headers["ratelimit-policy"]).toContain('"requests";q=2;w=86400');
+    expect(waiting.body).toHaveProperty(
+      "limits",
+      expect.arrayContaining([expect.objectContaining({ isShared: true })]),
+    );
+    expect(waiting.headers["ratelimit"]).not.toContain('"all"');
     await admit(request);
     const paying = await admit({ estimate: { tokens: 2_000 }, per: { key: "k2" } });
     expect([paying.status, paying.headers["retry-after"]]).toEqual([402, undefined]);

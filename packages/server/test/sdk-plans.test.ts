@@ -267,3 +267,17 @@ test("a listener that finishes the pass books all amounts of the call that has a
   await pass.finish();
   expect([await booked(), await booked("images")]).toEqual([10_000n, 1n]);
 });
+
+test("end users learn nothing about shared limits, except when to retry", async () => {
+  const { client, api } = await setUp();
+  await api.apply({ ...file, shared: { provider: { meter: "tokens", rate: "600/minute" } } });
+  const admit = (tokens: number) => api.admit("anna", { tokens }, { per });
+  const [allowed, waiting, tooLarge] = [await admit(600), await admit(300), await admit(601)];
+  expect(allowed.limits.filter(({ isShared }) => isShared)).toMatchObject([{ name: "provider", left: 0n }]);
+  expect(allowed.headers["RateLimit-Policy"]).toBe('"requests";q=2;w=60, "monthly";q=1000');
+  expect([waiting.status, waiting.headers["Retry-After"]]).toEqual([429, "30"]);
+  expect(await waiting.response().json()).toMatchObject({ detail: "The service is at capacity. Retry in 30 s." });
+  for (const pass of [allowed, waiting, tooLarge])
+    expect(JSON.stringify(pass.headers) + (await pass.response().text())).not.toMatch(/provider|\b600\b/);
+  expect(await client.counter("api:provider:{:shared}").get()).toBe(600n);
+});

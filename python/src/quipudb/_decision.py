@@ -32,6 +32,8 @@ class Limit:
     refusal: Refusal | None
     """Set if this limit refuses the request, or would if it were enforced."""
     is_enforced: bool
+    is_shared: bool
+    """True for a limit of all customers together. The response has neither its name nor its numbers."""
 
     @property
     def remaining(self) -> int | None:
@@ -39,9 +41,9 @@ class Limit:
         return None if self.left is None else max(0, self.left) + max(0, self.credit or 0)
 
 
-def limit_fields(row: list[Any]) -> tuple[str, Any, Any, float | None, float | None, Any, Any, bool]:
-    name, size, left, reset_ms, window_ms, credit, refusal, is_enforced = row[:8]
-    return name, size, left, seconds_of(reset_ms), seconds_of(window_ms), credit, refusal, bool(is_enforced)
+def limit_fields(row: list[Any]) -> tuple[str, Any, Any, float | None, float | None, Any, Any, bool, bool]:
+    name, size, left, reset_ms, window_ms, credit, refusal, enforced, shared = row[:9]
+    return name, size, left, seconds_of(reset_ms), seconds_of(window_ms), credit, refusal, bool(enforced), bool(shared)
 
 
 def seconds_of(ms: int | None) -> float | None:
@@ -75,7 +77,8 @@ class Decision:
     @property
     def headers(self) -> dict[str, str]:
         """`RateLimit`, `RateLimit-Policy` and `Retry-After`, as far as they apply."""
-        shown = [each for each in self.limits if each.is_enforced and each.size is not None and each.left is not None]
+        own = [each for each in self.limits if each.is_enforced and not each.is_shared]
+        shown = [each for each in own if each.size is not None and each.left is not None]
         headers = {}
         if shown:
             headers["RateLimit-Policy"] = ", ".join(
@@ -91,7 +94,7 @@ class Decision:
         """The problem document of a refusal (`application/problem+json`). None if the request is allowed."""
         if self.allowed:
             return None
-        names = [limit.name for limit in self.refused_by]
+        names = [limit.name for limit in self.refused_by if not limit.is_shared]
         which = f" ({', '.join(names)})" if names else ""
         retry = f"Retry in {self._retry_seconds} s."
         title, detail = {
@@ -100,7 +103,10 @@ class Decision:
             "PAY": ("Payment required", f"The allowance is used up{which}. Add credit or change the plan."),
             "UNAVAILABLE": ("Temporarily unavailable", f"Limits cannot be checked now. {retry}"),
         }[self.verdict]
-        kind = "temporary-reduced-capacity" if self.verdict == "UNAVAILABLE" else "quota-exceeded"
+        is_full = self.verdict == "WAIT" and not names
+        if is_full:
+            title, detail = "At capacity", f"The service is at capacity. {retry}"
+        kind = "temporary-reduced-capacity" if is_full or self.verdict == "UNAVAILABLE" else "quota-exceeded"
         problem = {"type": f"{PROBLEM_TYPES}#{kind}", "title": title, "status": self.status, "detail": detail}
         return problem | {"violated-policies": names}
 

@@ -81,7 +81,7 @@ class BasePass:
 
     @property
     def limits(self) -> dict[str, Limit]:
-        """By name, the limits as they were after the admission."""
+        """By name, the limits as they were after the admission. Shared ones are included, so it is not for end users."""
         return {limit.name: limit for limit in self.decision.limits}
 
     @property

@@ -55,7 +55,7 @@ class CustomerLimits:
 def read_limits(reply: list[Any]) -> CustomerLimits:
     plan, is_own_plan, *rows = reply
     return CustomerLimits(
-        plan, bool(is_own_plan), {row[0]: CustomerLimit(*limit_fields(row), row[8] or 0) for row in rows}
+        plan, bool(is_own_plan), {row[0]: CustomerLimit(*limit_fields(row), row[9] or 0) for row in rows}
     )
 
 

@@ -55,7 +55,7 @@ export class Pass implements AsyncDisposable {
     return this.#decision.retryAfterMs;
   }
 
-  /** The customer's limits as of the admission, including those that are not enforced. */
+  /** The limits as of the admission. It includes shared and unenforced ones, so do not send it to end users. */
   get limits(): readonly LimitState[] {
     return this.#decision.limits;
   }

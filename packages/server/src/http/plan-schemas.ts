@@ -40,12 +40,13 @@ export const limitSchema = z.object({
   credit: int64Text.nullable().describe("What an allowance could spend beyond what is left"),
   refusal: refusalVerdict.nullable().describe("Set if the limit refuses, or would if it were enforced"),
   isEnforced: z.boolean(),
+  isShared: z.boolean().describe("True for a limit of all customers together, which the headers leave out"),
 });
 
 export type LimitRow = Frozen<z.infer<typeof limitSchema>>;
 
 export function limitRowOf(item: OutcomeValue): LimitRow {
-  const { name, size, left, resetAfterMs, windowMs, credit, refusal, isEnforced } = fieldsOf("decidedLimit", item);
+  const { name, size, left, resetAfterMs, windowMs, credit, refusal, ...flags } = fieldsOf("decidedLimit", item);
   return {
     name: textOf(name) ?? "",
     size: integerText(size),
@@ -54,6 +55,7 @@ export function limitRowOf(item: OutcomeValue): LimitRow {
     windowMs: integerText(windowMs),
     credit: integerText(credit),
     refusal: textOf(refusal) as LimitRow["refusal"],
-    isEnforced: integerText(isEnforced) === "1",
+    isEnforced: integerText(flags.isEnforced) === "1",
+    isShared: integerText(flags.isShared) === "1",
   };
 }

@@ -117,6 +117,7 @@ export function limitItems(account: Account, gauge: Gauge): OutcomeValue[] {
     integerOrNil(creditLeft(gauge, gauge.beyond)),
     verdict === "ALLOWED" ? nil : verdictOutcomes[verdict],
     terms.isEnforced ? one : zero,
+    account.plan === account.book.shared ? one : zero,
   ];
 }
 

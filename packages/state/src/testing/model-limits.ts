@@ -3,7 +3,7 @@ import type { Limit } from "@quipu/tables/rules/plans";
 import { lengthMsOf } from "@quipu/tables/rules/window";
 import { heldOf, type ModelHold, type ModelPortion } from "./model-held.ts";
 import type { ModelTerms } from "./model-pass.ts";
-import { type Customer, limitOf } from "./model-plans.ts";
+import { type Customer, limitOf, sharedTag } from "./model-plans.ts";
 import { drainedToAtMs, rateFor } from "./model-rates.ts";
 import { ruled } from "./model-rules.ts";
 import type { ModelState, ModelWindow } from "./model-state.ts";
@@ -212,6 +212,7 @@ export class ModelLimit {
       shown(terms.usesCredit ? most(0n, this.#spendable - this.beyond(this.held)) : undefined),
       refusal === undefined ? nil : text(refusal.verdict),
       integer(Number(terms.isEnforced)),
+      integer(Number(this.customer.tag === sharedTag)),
     ];
   }
 }
