@@ -360,6 +360,17 @@ test("support finds a customer, sees which windows are final, and grants and rev
   expect(await admin("GET", "credit:{acme}")).toBe("-50");
 });
 
+test("a customer's counter with a rate is a limit, even if it has a minimum", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  await admin(..."Q.RULE SET calls: MIN 0 RATE 10/day".split(" "));
+  await admin("INCRBY", "calls:{acme}", "3");
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/#/customer/{acme}`);
+  await page.getByLabel("Token").fill(adminSecret);
+  await page.keyboard.press("Enter");
+  expect(await row(page, "Limits", "calls:{acme}").innerText({ timeout: 10_000 })).toMatch(/\b3\s[^]*\b7\s/);
+});
+
 test("support sees a customer's plan, usage, passes and refusals, and changes the plan", async () => {
   const server = await openSecured();
   const admin = await server.client(adminSecret);

@@ -50,6 +50,7 @@ export interface CustomerKey {
   readonly counter: CounterAmounts | null;
   /** Its windows, and the customer whose period sets them. Null if it has none. */
   readonly resets: { readonly every: string; readonly zone: string; readonly periodOf: string | null } | null;
+  readonly hasRate: boolean;
 }
 
 export interface Customer {

@@ -110,9 +110,12 @@ function Periods({
 
 const noFigures = { value: null, left: null, held: "0", limit: null, isFull: false, isQuota: false, windowEndMs: null };
 
-function rowOf({ key, counter, resets }: CustomerKey): BalanceRow {
+function rowOf({ key, counter, resets, hasRate }: CustomerKey): BalanceRow {
   if (counter === null) return { key, ...noFigures };
-  return { ...balanceOf(key, counter, resets !== null), zone: resets === null ? undefined : knownZone(resets.zone) };
+  return {
+    ...balanceOf(key, counter, resets !== null || hasRate),
+    zone: resets === null ? undefined : knownZone(resets.zone),
+  };
 }
 
 const chartsAtFirst = 4;

@@ -148,6 +148,17 @@ test.each([
   );
 });
 
+test("a customer's key says whether it has a rate, with which it counts up despite a minimum", async () => {
+  await ok("PUT", "/v1/rules", {
+    rules: [
+      { prefix: "calls:", min: "0", rate: "10/day" },
+      { prefix: "left:", min: "0" },
+    ],
+  });
+  for (const key of ["calls:{paced}", "left:{paced}"]) await ok("POST", `/v1/counters/${key}:add`, { delta: "3" });
+  expect((await ok("GET", "/v1/customers/{paced}"))["keys"]).toMatchObject([{ hasRate: true }, { hasRate: false }]);
+});
+
 test("grants are listed with their starts, revoked and charged back, and erased with their customer", async () => {
   const [path, startsAtMs] = ["/v1/counters/credit:{acme}", ms("2027-03-01")];
   await ok("POST", `${path}:grant`, { id: "paid", amount: "500" });

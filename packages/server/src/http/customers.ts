@@ -56,6 +56,7 @@ const keySchema = keyWindowsSchema.extend({
     })
     .nullable()
     .describe("The windows that apply to the key; null if it has none"),
+  hasRate: z.boolean().describe("True if its value is draining at a rate"),
 });
 
 const customerQuery = rangeQuery.extend({
@@ -206,9 +207,10 @@ async function keyOf(
       ? { value: integerText(fieldsOf("info", info).value) ?? "0", ...limitsOf(info), ...amountsOf(info) }
       : null;
   const known = { ...keyWindowsOf(item), type: textOf(type) ?? "none", counter };
-  if ((known.sinceMs ?? counter?.expiresAtMs ?? null) === null) return { ...known, resets: null };
+  if ((known.sinceMs ?? counter?.expiresAtMs ?? null) === null) return { ...known, resets: null, hasRate: false };
   const lines = ruleLines((await readNow(handler, { type: "ruleOf", database, key })).outcome);
   const period = lines.find(({ property }) => property === "PERIOD");
   const words = windowWords((period ?? lines.find(({ property }) => property === "EVERY"))?.value);
-  return { ...known, resets: words === undefined ? null : { ...words, periodOf: textOf(period?.prefix) } };
+  const hasRate = lines.some(({ property, value }) => property === "RATE" && value !== "NONE");
+  return { ...known, resets: words === undefined ? null : { ...words, periodOf: textOf(period?.prefix) }, hasRate };
 }
