@@ -71,6 +71,8 @@ applied
   const csv = path.join(root, "usage.csv");
   await run("usage", "--csv", csv);
   expect(readFileSync(csv, "utf8")).toMatch(/^customer,.*\n"'=acme",yearly,.*,2000,0,0,open\n,,,,,,,end\n$/);
+  await apply(`${file}\nshared:\n  gpus: { concurrent: 4 }`);
+  expect(await run("customer", ":shared")).toMatch(/^shared by all customers\n[^]*gpus +4 +4/);
   await expect(run("set", "..", "pro")).rejects.toThrow("cannot be sent over HTTP");
   await expect(run("delete", "api:")).rejects.toThrow("1 customer has a plan");
 });

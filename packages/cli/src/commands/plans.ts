@@ -171,6 +171,7 @@ interface CustomerReply {
   readonly limits: readonly (Readonly<Record<"size" | "left" | "resetAfterMs" | "credit", string | null>> & {
     readonly name: string;
     readonly isEnforced: boolean;
+    readonly isShared: boolean;
     readonly wouldHaveRefused: string;
   })[];
 }
@@ -201,6 +202,7 @@ function describeCustomer({ plan, isOwnPlan, limits }: CustomerReply): string {
     ["limit", { right: "size" }, { right: "left" }, { right: "credit" }, "resets", "note"],
     rows,
   );
+  if (limits.some(({ isShared }) => isShared)) return `shared by all customers\n\n${table}`;
   return `plan: ${plan}${isOwnPlan ? "" : " (the default)"}\n\n${table}`;
 }
 
