@@ -271,9 +271,27 @@ class Admissions(unittest.TestCase):
     def test_nothing_is_cancelled_that_never_arrived_or_may_be_retried(self) -> None:
         name, proxy = new_customer(), Proxy(self, b"Q.ADMIT", SILENT, *REFUSED * 99)
         quipu, plans = through(self, proxy)
-        self.assertEqual([plans.admit(name, ONE, id=id, timeout=0.3).status for id in ("own", None)], [503, 503])
+        self.assertRaisesRegex(OutcomeUnknown, "or cancel it", plans.admit, name, ONE, id="own", timeout=0.3)
+        self.assertEqual([plans.admit(name, ONE, id=id, timeout=0.3).status for id in ("unsent", None)], [503, 503])
         quipu.close()
         self.assertEqual((sent(proxy, b"Q.REPORT"), api.admit(name, ONE, id="own").limits["requests"].left), (0, 2))
+
+    def test_an_own_id_is_not_refused_after_a_doubt_and_can_be_cancelled(self) -> None:
+        refusal = instead(b"*4\r\n+WAIT\r\n+basic\r\n:0\r\n:5\r\n")
+        name, (_, plans) = new_customer(), through(self, Proxy(self, b"Q.ADMIT", LOST, refusal))
+        self.assertRaises(OutcomeUnknown, plans.admit, name, ONE, id="own")
+        self.assertEqual(left(name)["requests"], 2)
+        for id in ("own", "own", "unknown"):
+            plans.cancel(name, id)
+        self.assertEqual(left(name)["requests"], 3)
+
+    def test_end_users_learn_nothing_about_shared_limits(self) -> None:
+        plans = admin.plans("shared:")
+        plans.apply({**FILE, "shared": {"provider": {"meter": "images", "rate": "10/day"}}})
+        self.assertTrue(plans.admit(new_customer(), {"images": 10}).limits["provider"].is_shared)
+        entry = plans.admit(new_customer(), {"images": 5})
+        self.assertEqual((entry.status, int(entry.headers["Retry-After"]) > 40_000), (429, True))
+        self.assertNotIn("provider", json.dumps([entry.headers, entry.body]))
 
     def test_late_usage_counts_once_whether_or_not_the_admission_arrived(self) -> None:
         for faults in ([SILENT], REFUSED * 99):
@@ -341,7 +359,7 @@ class Passes(unittest.TestCase):
 
     def test_it_learns_early_that_nothing_is_left(self) -> None:
         def refusal(left: int) -> Decision:
-            return read_decision(["PAY", "a", 1, None, ["monthly", 1000, left, None, None, 0, "PAY", 1]])[0]
+            return read_decision(["PAY", "a", 1, None, ["monthly", 1000, left, None, None, 0, "PAY", 1, 0]])[0]
 
         meter = Meter(100)
         meter.used = meter.booked = 80
@@ -394,6 +412,20 @@ class Passes(unittest.TestCase):
             wait_until(lambda: entry.must_stop)
             self.assertRaises(HoldEnded, entry.finish)
         self.assertRaisesRegex(UnbookedError, "'tokens': 9", quipu.close)
+
+    def test_usage_after_its_id_is_forgotten_is_booked_under_a_new_one(self) -> None:
+        name, (_, plans) = new_customer(), through(self, proxy := Proxy(self, b"Q.REPORT"))
+        entry = plans.admit(name, ONE, estimate={"tokens": 90}, seconds=600)
+        entry.use({"tokens": 5})
+        wait_until(lambda: entry._state.unbooked("") is None)
+        proxy.faults.append(instead(b"-NOHOLD x\r\n"))
+        entry.finish({"tokens": 12})
+        self.assertEqual((booked(name), left(name)["requests"]), ((12, 0, 0), 2))
+
+    def test_a_forgotten_id_is_kept_if_a_report_may_have_been_booked(self) -> None:
+        name, (_, plans) = new_customer(), through(self, Proxy(self, b"Q.REPORT", LOST, instead(b"-NOHOLD x\r\n")))
+        self.assertRaisesRegex(QuipuError, "NOHOLD", plans.admit(name, ONE).finish, {"tokens": 12})
+        self.assertEqual(booked(name), (12, 0, 0))
 
     def test_another_process_finishes_it(self) -> None:
         name = new_customer("single")

@@ -33,6 +33,9 @@ export const commonFailureCodes = [
 
 /** The codes with which each method can fail, in addition to {@link commonFailureCodes}. */
 export const failureCodes = {
+  admit: ["NOT_AN_INTEGER", "HOLD_ENDED"],
+  /** Of a pass, or by its id. */
+  finish: ["NOT_AN_INTEGER", "HOLD_ENDED", "NO_HOLD"],
   get: ["NOT_AN_INTEGER"],
   info: ["NOT_AN_INTEGER"],
   available: ["NOT_AN_INTEGER"],

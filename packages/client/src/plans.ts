@@ -34,9 +34,10 @@ import { withJson } from "./results.ts";
 export interface PlansOptions {
   /**
    * Gets what the client gives up on while no caller waits for it, for example because too many passes wait for the
-   * server. Store it, and pass it to {@link Plans.resend} later. Default: a warning, and {@link Client.close} names it.
+   * server. Store it, and pass it to {@link Plans.resend} later. Without a handler, or if it throws or rejects, you get a
+   * warning, and {@link Client.close} names the pass.
    */
-  readonly onUnbooked?: (pass: UnbookedPass) => void;
+  readonly onUnbooked?: (pass: UnbookedPass) => unknown;
 }
 
 export interface ApplyOptions extends CallOptions {
@@ -149,7 +150,7 @@ export class Plans {
    * Decides whether the customer may do this now, by all limits of its plan together. The amounts in `use` are booked at
    * once. A refusal is a result, and changes nothing. So is an outage: see `ifUnavailable`.
    * @throws QuipuError INVALID_ARGUMENT (an unknown meter, a missing attribute, a customer without a plan), NOT_PERMITTED,
-   * HOLD_ENDED (the pass with this `id` is finished)
+   * HOLD_ENDED (the pass with this `id` has ended or lapsed), INDOUBT (only with your own `id`)
    */
   admit(customer: string, use: MeterAmounts = {}, options: AdmitOptions = noOptions): Promise<Pass> {
     return this.#keeper.admit(this.#book, customer, use, options);
@@ -164,7 +165,18 @@ export class Plans {
   async finish(customer: string, id: string, totals: MeterAmounts = {}, options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions);
     checkLimit(options);
-    await this.#lanes.unfinished.wait(this.#keeper.finish(this.#book, customer, id, totals), options, "unknown");
+    await this.#lanes.unfinished.wait(this.#keeper.end(this.#book, customer, id, "FINISH", totals), options, "unknown");
+  }
+
+  /**
+   * Undoes the admission of your own `id`, if you give up a request that you have not served. It is safe whether or not
+   * the admission has arrived, and the id cannot be admitted afterwards. Usage that was reported stays booked. It is
+   * retried like {@link Plans.finish}.
+   */
+  async cancel(customer: string, id: string, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, callOptions);
+    checkLimit(options);
+    await this.#lanes.unfinished.wait(this.#keeper.end(this.#book, customer, id, "CANCEL", {}), options, "unknown");
   }
 
   /**

@@ -68,22 +68,42 @@ test("a forgotten pass falls silent", async () => {
 });
 
 describe.each(["committed", "refused", "never arrived", "never sent"] as const)("an admission that was %s", (fate) => {
-  async function admitInOutage(options: { ifUnavailable?: "allow"; id?: string }) {
+  async function beginOutage() {
     const all = await withPlans();
-    const { clock, api, other, traffic, powerOff, left } = all;
+    const { clock, other, traffic, powerOff } = all;
     const blockers = fate === "refused" ? [1, 2].map(() => other.plans().admit("acme")) : [];
     await clock.until(Promise.all(blockers));
     if (fate.startsWith("never")) powerOff();
     else traffic.isDeaf = true;
     if (fate === "never sent") for (const wire of all.wires) wire.reset();
     await clock.pass(5);
+    const unblock = async () => {
+      for (const blocker of blockers) await clock.until((await blocker).finish());
+    };
+    return { ...all, unblock };
+  }
+
+  async function admitInOutage(options: { ifUnavailable?: "allow" }) {
+    const all = await beginOutage();
+    const { clock, api, left, unblock } = all;
     const startMs = clock.monotonicMs();
     const pass = await clock.until(api.admit("acme", { tokens: 7 }, { estimate, ...options }));
     expect(clock.monotonicMs() - startMs).toBe(1_000);
     expect(pass.outage?.outcome).toBe(fate === "never sent" ? "definite" : "unknown");
     expect((await left())[0]).toBe(fate === "committed" ? 893 : 1_000);
-    for (const blocker of blockers) await clock.until((await blocker).finish());
+    await unblock();
     return { ...all, pass };
+  }
+
+  /** The application's own id is never refused while it may have been charged. */
+  async function admitOwnId() {
+    const all = await beginOutage();
+    const admitting = all.api.admit("acme", { tokens: 7 }, { estimate, id: "job" });
+    expect(await all.clock.until(admitting.catch((error: unknown) => error))).toMatchObject(
+      fate === "never sent" ? { status: 503 } : { code: "INDOUBT", outcome: "unknown" },
+    );
+    await all.unblock();
+    return all;
   }
 
   test("is refused at its deadline, and leaves nothing behind", async () => {
@@ -95,11 +115,19 @@ describe.each(["committed", "refused", "never arrived", "never sent"] as const)(
   });
 
   test("can be retried under the application's id", async () => {
-    const { clock, api, heal, left } = await admitInOutage({ id: "job" });
+    const { clock, api, heal, left } = await admitOwnId();
     await heal();
     const pass = await clock.until(api.admit("acme", { tokens: 7 }, { estimate, id: "job" }));
     await clock.until(pass.finish());
     expect([pass.allowed, await left()]).toEqual([true, [993, 2]]);
+  });
+
+  test("can be canceled under the application's id, also after it has lapsed", async () => {
+    const { clock, api, heal, left } = await admitOwnId();
+    await heal();
+    await clock.pass(10_000);
+    for (let round = 0; round < 2; round++) await clock.until(api.cancel("acme", "job"));
+    expect(await left()).toEqual([1_000, 2]);
   });
 
   test("is allowed if the application says so, and booked once afterwards", async () => {
@@ -131,6 +159,16 @@ test("a refusal after an attempt without an answer cancels the id, because that 
   expect(await clock.until(admitting)).toMatchObject({ allowed: false, outage: undefined });
   await clock.pass(100);
   expect(sent("CANCEL")).toBe(1);
+});
+
+test("such a refusal of the application's own id is an error, because the client must not cancel that", async () => {
+  const { clock, api, wires, silence, sent } = await withPlans();
+  silence();
+  const admitting = outcomeOf(api.admit("anna", { tokens: 1_001 }, { id: "job" }));
+  await clock.pass(100);
+  for (const wire of wires) wire.reset();
+  await clock.pass(900);
+  expect([admitting.value, sent("Q.ADMIT"), sent("CANCEL")]).toMatchObject([{ code: "INDOUBT" }, 2, 0]);
 });
 
 test("of the admissions of one turn, only those whose callers still wait are repeated", async () => {

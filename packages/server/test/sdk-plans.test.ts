@@ -92,6 +92,28 @@ test("a stream grows past its estimate and its rate, and stops exactly where its
   expect(await api.usage()).toMatchObject([{ included: 10_000n, paid: 1_300n, debt: 0n }]);
 });
 
+test("a stream that has got all that was left stops with its last chunk, and owes nothing", async () => {
+  const { api, acme, booked } = await setUp();
+  await acme.grant("payment", 200);
+  const pass = await api.admit("acme", {}, { estimate: { tokens: 1_000 } });
+  for (const tokens of [10_000, 100, 100, 100]) {
+    pass.use({ tokens });
+    if (pass.signal.aborted) break;
+    for (let round = 0; round < 6; round++) await booked();
+  }
+  await pass.finish();
+  expect(await api.usage()).toMatchObject([{ included: 10_000n, paid: 200n, debt: 0n }]);
+});
+
+test("a shared quota stops a stream, but a shared rate or slot does not", async () => {
+  const { api, booked } = await setUp();
+  const pace = { meter: "tokens", rate: "100/day" };
+  await api.apply({ ...file, shared: { pace, gpus: { concurrent: 1 }, budget: { meter: "tokens", max: 2_000 } } });
+  const pass = await api.admit("acme");
+  expect(await stream(pass, 100, async () => [await booked(), await booked(), await booked()])).toBe(2_000);
+  expect(pass.signal.reason).toMatchObject({ message: expect.stringMatching(/left of budget$/) });
+});
+
 test("a spend cap stops a stream that has no estimate, and can be lifted", async () => {
   const { api, acme, clock, booked } = await setUp();
   await acme.grant("payment", 9_000);
@@ -167,6 +189,15 @@ test("an unknown meter is named even if nobody finishes the pass", async () => {
   (await api.admit("anna", {}, { per, idleMs: 1_000 })).use({ tokns: 5 });
   await clock.advance(2_000);
   expect(dropped).toMatchObject([{ customer: "anna", totals: { tokns: 5 }, reason: expect.stringContaining("tokns") }]);
+});
+
+test("what a failing handler could not store is kept for close()", async () => {
+  const client = await open({ memory: true });
+  const api = client.plans("api:", { onUnbooked: () => Promise.reject(new Error("the database is away too")) });
+  await api.apply(file);
+  (await api.admit("anna", {}, { per, idleMs: 1_000 })).use({ tokns: 5 });
+  await client.clock.advance(2_000);
+  await expect(client.close()).rejects.toMatchObject({ passes: [{ totals: { tokns: 5 } }] });
 });
 
 test("another process finishes a detached pass, and an id admits once", async () => {

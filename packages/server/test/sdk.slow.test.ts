@@ -374,6 +374,18 @@ describe("each method fails with the codes that its type names", () => {
   const perMinute = { count: 5, periodSeconds: 60 };
   const full: Attempt = (client) => client.counter("a").set(max);
 
+  const plans = { default: "p", plans: { p: { q: { meter: "m", max: "unlimited" } } } } as const;
+  const canceledPass: Attempt = async (client) => {
+    await client.plans().apply(plans);
+    await client.plans().cancel("acme", "canceled");
+  };
+  /** The counter of a limit becomes text after an admission. */
+  const textLimit: Attempt = async (client) => {
+    await client.plans().apply(plans);
+    await client.plans().admit("text", {}, { id: "job", timeoutMs: 30_000 });
+    await client.transaction((t) => [t.run("SET", "api:q:{text}", "words")]);
+  };
+
   /** By method and code: what is there before, and the call. */
   const attempts: { readonly [Name in Method]: Readonly<Record<string, readonly [before: Attempt, call: Attempt]>> } = {
     get: { NOT_AN_INTEGER: [words, (client) => client.counter("a").get()] },
@@ -471,6 +483,15 @@ describe("each method fails with the codes that its type names", () => {
       KEPT: [kept, (client) => client.presence("kept:a")],
     },
     lead: {},
+    admit: {
+      NOT_AN_INTEGER: [textLimit, (client) => client.plans().admit("text", { m: 1 }, { timeoutMs: 30_000 })],
+      HOLD_ENDED: [canceledPass, (client) => client.plans().admit("acme", {}, { id: "canceled", timeoutMs: 30_000 })],
+    },
+    finish: {
+      NOT_AN_INTEGER: [textLimit, (client) => client.plans().finish("text", "job", { m: 1 })],
+      HOLD_ENDED: [canceledPass, (client) => client.plans().finish("acme", "canceled", { m: 1 })],
+      NO_HOLD: [canceledPass, (client) => client.plans().finish("acme", "none")],
+    },
     hold: {
       OUT_OF_BOUNDS: [bounded, (client) => client.hold({ a: -1n }, { forMs: 60_000 })],
       OVERFLOW: [full, (client) => client.hold({ a: 1n }, { forMs: 60_000 })],

@@ -138,6 +138,7 @@ class Plans:
     get = blocking(AsyncPlans.get)
     admit = admitting(AsyncPlans.admit)
     finish = blocking(AsyncPlans.finish)
+    cancel = blocking(AsyncPlans.cancel)
     resend = blocking(AsyncPlans.resend)
     usage = blocking(AsyncPlans.usage)
     usage_csv = blocking(AsyncPlans.usage_csv)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ._cluster import Call, checked_seconds, is_outage
 from ._decision import Decision, Limit, Verdict, read_decision
 from ._errors import HoldEnded, OutcomeUnknown, QuipuError
+from ._keeper import Keeper
 from ._meter import AMOUNT_MAX
 from ._pass_state import PassState
 from ._request import Request, encoded
@@ -33,7 +34,6 @@ class BasePass:
         self._client = client
         self._state = state
         self.customer = state.customer
-        self.id = state.id
         self.decision = decision
         """The answer to the admission."""
         self.outage = outage
@@ -45,6 +45,11 @@ class BasePass:
     def __bool__(self) -> bool:
         """Otherwise `if api.admit(…):` would let everybody in."""
         return self.allowed
+
+    @property
+    def id(self) -> str:
+        """With the customer, it lets another process finish the pass: see `detach`."""
+        return self._state.id
 
     @property
     def allowed(self) -> bool:
@@ -81,7 +86,7 @@ class BasePass:
 
     @property
     def limits(self) -> dict[str, Limit]:
-        """By name, the limits as they were after the admission. Shared ones are included, so it is not for end users."""
+        """By name, the limits as they were after the admission. It has the shared ones: not for end users."""
         return {limit.name: limit for limit in self.decision.limits}
 
     @property
@@ -214,25 +219,30 @@ async def admit(
     client: "AsyncQuipu", state: PassState, timeout: float, if_unavailable: IfUnavailable, may_cancel: bool
 ) -> AsyncPass:
     request, keeper = Admission(state), client._keeper
-    must_cancel, outage = False, None
+    outage: QuipuError | None = None
     try:
         decision, state.is_open = await Call(client._cluster, client._io, timeout).send(request)
         # A refused id is not remembered, so a copy of the request that is still on its way could be admitted.
-        must_cancel = request.had_doubt and not decision.allowed
+        is_in_doubt = request.had_doubt and not decision.allowed
+        if is_in_doubt and not may_cancel:
+            outage = OutcomeUnknown("INDOUBT", "an earlier attempt has no answer")
     except BaseException as error:
-        must_cancel = request.is_in_doubt
+        is_in_doubt = request.is_in_doubt
         if not (isinstance(error, QuipuError) and is_outage(error)):
+            if is_in_doubt and may_cancel:
+                cancel(keeper, state)
             raise
-        decision = Decision("UNAVAILABLE" if if_unavailable == "refuse" else "ALLOWED")
         # A copy, because its traceback refers to the pass, which then would not be seen to be dropped.
-        outage = type(error)(error.code, error.message)
-        if decision.allowed:
-            must_cancel = False
-            state.admit_late()
-    finally:
-        if must_cancel and may_cancel:
-            state.end("CANCEL")
-            keeper.release(state)
+        decision, outage = Decision("UNAVAILABLE"), type(error)(error.code, error.message)
+    if outage is not None and if_unavailable == "allow":
+        decision = Decision("ALLOWED")
+        state.admit_late()
+    elif is_in_doubt and may_cancel:
+        cancel(keeper, state)
+    elif is_in_doubt:
+        # A refusal promises that nothing is charged.
+        message = f"the request {state.id!r} may have been admitted: retry it with the same id, or cancel it"
+        raise OutcomeUnknown("INDOUBT", message) from outage
     result = AsyncPass(client, state, decision, outage)
     result._lenient_seconds = timeout if if_unavailable == "allow" else None
     state.handle = weakref.ref(result)
@@ -240,6 +250,11 @@ async def admit(
         with keeper.lock:
             keeper.place(state)
     return result
+
+
+def cancel(keeper: Keeper, state: PassState) -> None:
+    state.end("CANCEL")
+    keeper.release(state)
 
 
 def checked_amounts(amounts: Mapping[str, int], place: str) -> Mapping[str, int]:

@@ -1,6 +1,7 @@
 """What a client knows about one pass: which report is due when, and what an answer means. It does no I/O."""
 
 import math
+import secrets
 import time
 import weakref
 from collections.abc import Mapping
@@ -71,6 +72,10 @@ class PassState:
         """True once its `error` has been logged."""
         self._is_probing = False
         """True once a report was invalid. Unproven meters then go one at a time, which finds the unknown ones."""
+        self._unanswered = 0
+        """The reports since the last decision that may have been booked."""
+        self._earlier: dict[str, int] = {}
+        """What was booked under earlier ids. The server's totals do not include it."""
         self.due = self._began + seconds / RENEWALS_PER_LIFETIME
         self.until = math.inf
         """When the client gives up reporting."""
@@ -153,24 +158,29 @@ class PassState:
             self.ending = "FINISH"
         return True
 
+    def _under_this_id(self, totals: Mapping[str, int]) -> dict[str, int]:
+        return {name: total - self._earlier.get(name, 0) for name, total in totals.items()}
+
     def report(self) -> Report:
+        self._unanswered += 1
         meters = {name: meter for name, meter in self._meters.items() if meter.used > 0 and meter.standing != "unknown"}
         later = [name for name, meter in meters.items() if meter.standing == "unproven"][1:] if self._is_probing else []
         totals = {name: meter.used for name, meter in meters.items() if name not in later}
         ending = None if later else self.ending
         words: list[Word] = ["Q.REPORT", self.key, self.id]
         words += self._lifetime() if ending is None else [ending]
-        words += [*pairs("TOTAL", totals), *(self._origin() if self.is_late else [])]
+        words += [*pairs("TOTAL", self._under_this_id(totals)), *(self._origin() if self.is_late else [])]
         low = [name for name in totals if meters[name].is_low and not self.is_left and self.stop is None]
         if not low:
             return Report(words, totals, None, ending)
         # One meter grows at a time, because an answer does not say to which meter a limit belongs.
         name = min(low, key=lambda each: meters[each].refusal is not None)
         wanted = meters[name].wanted()
-        return Report([*words, "ESTIMATE", name, wanted], totals, (meters[name], wanted), ending)
+        words += pairs("ESTIMATE", self._under_this_id({name: wanted}))
+        return Report(words, totals, (meters[name], wanted), ending)
 
     def note_answer(self, report: Report, decision: Decision, is_open: bool) -> None:
-        self.is_open, self.is_late = is_open, False
+        self.is_open, self.is_late, self._unanswered = is_open, False, 0
         self.has_ended |= report.ending is not None
         for name, total in report.totals.items():
             meter = self._meters[name]
@@ -187,12 +197,31 @@ class PassState:
     def note_error(self, report: Report, error: QuipuError) -> None:
         """Takes a definite error. A misspelled meter costs only its own usage."""
         suspects = [self._meters[name] for name in report.totals if self._meters[name].standing != "known"]
-        if error.code != "ERR" or not suspects:
+        self._unanswered -= 1
+        is_forgotten = error.code == "NOHOLD" or error.fields.get("state") == "expired"
+        was_admitted_here = self.at_ms is not None and not self.is_late and self.ending != "CANCEL"
+        if is_forgotten and was_admitted_here and self._unanswered == 0:
+            self._rename()
+        elif error.code != "ERR" or not suspects:
             self.has_ended, self.stop, self.error = True, self.stop or error, self.error or error
         elif len(suspects) == 1:
             suspects[0].standing, self.error = "unknown", self.error or error
         else:
             self._is_probing = True
+
+    def _rename(self) -> None:
+        """The server has forgotten the id, as it does an hour after an admission that holds nothing.
+
+        What it has not confirmed becomes late usage under a new one.
+        """
+        self.is_open = False
+        if not self._has_news:
+            self.has_ended = self.ending is not None
+            return
+        self.id, self._use, self.is_late = new_id(), {}, True
+        self._began, self.at_ms, self.due = time.monotonic(), None, 0
+        for name, meter in self._meters.items():
+            self._earlier[name] = meter.estimate = meter.booked
 
     def unbooked(self, reason: object) -> UnbookedPass | None:
         """Returns what the server has not confirmed. None if that changes no bill."""
@@ -201,9 +230,12 @@ class PassState:
             return None
         at = time_of(self._time_of_admission(time.time() * 1000) if self.at_ms is None else self.at_ms)
         action: Literal["finish", "cancel"] = "cancel" if is_cancel else "finish"
-        return UnbookedPass(
-            self.prefix, self.customer, self.id, action, at, self._use, self._per, self.totals, str(reason)
-        )
+        totals = self._under_this_id(self.totals)
+        return UnbookedPass(self.prefix, self.customer, self.id, action, at, self._use, self._per, totals, str(reason))
+
+
+def new_id() -> str:
+    return secrets.token_urlsafe(12)
 
 
 def pairs(option: str, values: Mapping[str, Word]) -> list[Word]:

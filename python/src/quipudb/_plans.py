@@ -1,7 +1,6 @@
 """The calls on the plans under one prefix, and on one of their customers."""
 
 import json
-import secrets
 from collections.abc import AsyncIterator, Mapping
 from datetime import date, datetime
 from types import EllipsisType
@@ -21,7 +20,7 @@ from ._pass import (
     checked_names,
     checked_value,
 )
-from ._pass_state import IDLE_SECONDS, LIFETIME_SECONDS, PassState, pairs
+from ._pass_state import IDLE_SECONDS, LIFETIME_SECONDS, PassState, new_id, pairs
 from ._plan_results import (
     CSV_END,
     CSV_HEADER,
@@ -98,8 +97,11 @@ class AsyncPlans:
         count by. Without an answer within `timeout`, the request is refused with 503, or with `if_unavailable="allow"`
         let in and booked later.
 
-        An `id` of your own is admitted once within an hour, so never take it from an end user. Slots and estimates
-        outlive this process by `seconds`. They also return if `use` is not called for `idle_seconds`.
+        An `id` of your own is admitted once within an hour, so never take it from an end user. The client never cancels
+        it, so if the request may have been booked without an answer, this raises `OutcomeUnknown` instead of refusing.
+        Then retry within `seconds`, or call `cancel`.
+
+        Slots and estimates outlive this process by `seconds`. They also return after `idle_seconds` without `use`.
         """
         if if_unavailable not in ("refuse", "allow"):
             raise ValueError(f'`if_unavailable` must be "refuse" or "allow", not {if_unavailable!r}')
@@ -110,7 +112,7 @@ class AsyncPlans:
         state = PassState(
             self.prefix,
             checked_value(customer, "customer"),
-            secrets.token_urlsafe(12) if id is None else checked_id(id),
+            new_id() if id is None else checked_id(id),
             {} if use is None else checked_amounts(use, "use"),
             {} if per is None else checked_attributes(per),
             {} if estimate is None else checked_amounts(estimate, "estimate"),
@@ -128,6 +130,16 @@ class AsyncPlans:
         state = PassState(self.prefix, checked_value(customer, "customer"), checked_id(id), {}, {}, {})
         state.is_open = True
         await AsyncPass(self._client, state, Decision("ALLOWED")).finish(totals, timeout=timeout)
+
+    async def cancel(self, customer: str, id: str, *, timeout: float | None = None) -> None:
+        """Undoes the admission of your own `id`, if you give up a request that you have not served.
+
+        It is safe whether or not the admission has arrived, and the id cannot be admitted afterwards. Usage that was
+        reported stays booked.
+        """
+        state = PassState(self.prefix, checked_value(customer, "customer"), checked_id(id), {}, {}, {})
+        state.end("CANCEL")
+        await AsyncPass(self._client, state, Decision("ALLOWED")).finish(timeout=timeout)
 
     async def resend(self, unbooked: UnbookedPass, *, timeout: float | None = None) -> None:
         """Repeats the last report of a pass that a client has given up. It never counts twice."""

@@ -23,7 +23,7 @@ export interface Care {
   readonly idleMs: number;
   /** With `ifUnavailable: "allow"`, the longest time for which a caller waits for the server. */
   readonly lenientMs: number | undefined;
-  readonly onUnbooked: ((pass: UnbookedPass) => void) | undefined;
+  readonly onUnbooked: ((pass: UnbookedPass) => unknown) | undefined;
 }
 
 export interface JobOwner {

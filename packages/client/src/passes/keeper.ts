@@ -22,7 +22,8 @@ export interface AdmitOptions {
   readonly estimate?: MeterAmounts;
   /**
    * Identifies a request that you may retry: for an hour, the customer's id is admitted once. Never take it from an end
-   * user, who could repeat it for free. If no decision comes in time, such an id is not canceled, so that your retry works.
+   * user, who could repeat it for free. The client never cancels your id, so if the request may have been booked without
+   * an answer, `admit` rejects with INDOUBT instead of refusing. Then retry within `forMs`, or call {@link Plans.cancel}.
    */
   readonly id?: string;
   /** The deadline of the admission, including connecting and all retries. Default 1,000. */
@@ -160,6 +161,7 @@ export class PassKeeper implements JobOwner {
     }
     // A refused id is not remembered, so a copy of the request that is still on its way could be admitted.
     if (isCancelable && (isAllowed || decision.isRepeated)) this.#cancel(admission, care);
+    else if (!isAllowed && decision.isRepeated) return this.#undecided(admission, care, false, doubtError(admission));
     return isAllowed ? closedError("unknown") : new Pass(admission, decision, undefined);
   }
 
@@ -168,6 +170,8 @@ export class PassKeeper implements JobOwner {
     const mayHaveArrived = error.outcome === "unknown";
     if (!isOutage || care.lenientMs === undefined) {
       if (isCancelable && mayHaveArrived) this.#cancel(admission, care);
+      // A refusal promises that nothing is charged.
+      else if (isOutage && mayHaveArrived) return doubtError(admission, error);
       return isOutage ? new Pass(admission, unavailable, undefined, error) : error;
     }
     const job = new Job(
@@ -187,13 +191,13 @@ export class PassKeeper implements JobOwner {
     new Job(this, admission, care, "unanswered", this.#ports.clock.monotonicMs()).endUnheard("CANCEL");
   }
 
-  /** Finishes a pass that another client has admitted. */
-  finish(book: Book, customer: string, id: string, totals: MeterAmounts): Promise<void> {
+  /** Ends a pass that this client does not look after. */
+  end(book: Book, customer: string, id: string, ending: "FINISH" | "CANCEL", totals: MeterAmounts): Promise<void> {
     checkId(id);
     const admission = this.#admissionOf(book, customer, {}, { id }, this.#ports.clock.monotonicMs());
     return this.#conclude({
       admission,
-      ending: "FINISH",
+      ending,
       isLate: false,
       totals: amountPairs(totals, "totals"),
       estimate: noPairs,
@@ -323,8 +327,14 @@ export class PassKeeper implements JobOwner {
   }
 
   dropped(pass: UnbookedPass, { onUnbooked }: Care): void {
-    // Later, so that a handler that throws cannot disturb the client.
-    if (this.#phase === "open" && onUnbooked !== undefined) return void Promise.resolve(pass).then(onUnbooked);
+    if (this.#phase !== "open" || onUnbooked === undefined) return this.#remember(pass);
+    // Later, so that the handler cannot disturb the client. Its own store may be away in the same outage.
+    Promise.resolve(pass)
+      .then(onUnbooked)
+      .catch(() => this.#remember(pass));
+  }
+
+  #remember(pass: UnbookedPass): void {
     if (this.#dropped.length < droppedMax) this.#dropped.push(pass);
     else this.#omitted++;
     const nowMs = this.#ports.clock.monotonicMs();
@@ -384,6 +394,11 @@ const allowedUnchecked: Decision = { ...unavailable, verdict: "ALLOWED" };
 
 function closedError(outcome: QuipuError["outcome"]): QuipuError {
   return new QuipuError("CONNECTION_LOST", "the client is closed", { outcome });
+}
+
+function doubtError({ id }: Admission, cause?: QuipuError): QuipuError {
+  const text = `the request ${JSON.stringify(id)} may have been admitted: retry it with the same id, or cancel it`;
+  return new QuipuError("INDOUBT", text, { cause });
 }
 
 function checkAdmitOptions(options: AdmitOptions): void {

@@ -48,7 +48,8 @@ export class Meter {
 
   /** The server has agreed to `asked`, in a report that had the total `reported`. */
   granted(asked: number, reported: number): void {
-    this.#lastStep = asked - reported;
+    // With all that was left, it stays low: so it learns that no more will come before it has used that up.
+    this.#lastStep = (asked - reported) / (this.#offer === undefined ? 1 : lowShare);
     this.#estimate = asked;
     this.#offer = this.refusedBy = undefined;
   }
