@@ -40,6 +40,8 @@ const events = [
   "renames of collections over shards",
   "settlements after the end of a window",
   "final windows",
+  "refusals by plans",
+  "invoices with rows",
   "parts in transactions over shards",
   "requests that meet a backlog",
   "overflows in transactions over shards",
@@ -75,6 +77,8 @@ export class Coverage {
         this.count("settlements after the end of a window");
       if (/^q\.(windows|windowscan|customer)$/.test(headOf(inner)) && shown(own).includes("final"))
         this.count("final windows");
+      if (headOf(inner) === "q.admit" && own.items[0]?.text !== "ALLOWED") this.count("refusals by plans");
+      if (headOf(inner) === "q.usage" && own.items[1]?.items[0] !== undefined) this.count("invoices with rows");
       const heads = [...around, inner].map(headOf);
       const isHold = /^q\.(hold|settle|release)$/.test(headOf(inner));
       const names = inner.type === "plain" ? heads.with(-1, isHold ? "a hold" : "a command") : heads;

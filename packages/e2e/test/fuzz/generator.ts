@@ -4,6 +4,7 @@ import { defaultLimits } from "@quipu/state";
 import { type CommandArgument, readSyntax } from "@quipu/state/redis";
 import type { CommandEntry } from "quipudb/resp/base/connection-interface";
 import { commandTable } from "quipudb/resp/commands/command-table";
+import { planCustomers, planFile, planPrefix } from "./plan-file.ts";
 import {
   compile,
   entryOf,
@@ -481,6 +482,49 @@ class Generator {
     return steps;
   }
 
+  /** Returns a command on a customer with a plan, and mostly on the pass `id`. */
+  #planCommand(customer: string, id: string): PlainCommand {
+    const tokens = (): string => `tokens ${1 + this.#random.below(14)}`;
+    const [per, tag] = [`PER key ${this.#pick(["k", "l"])}`, customer.slice(planPrefix.length)];
+    const usage = `Q.USAGE ${planPrefix} PERIOD 2031-03`;
+    if (this.#random.chance(1, 5))
+      return this.#plain(this.#pick(this.#all.filter(({ name }) => /^q\.(admit|report|plan|limits|usage)/.test(name))));
+    const line = this.#pick([
+      `Q.ADMIT ${customer} USE requests 1 ${tokens()} ${per}`,
+      `Q.ADMIT ${customer} ID ${this.#pick([id, `${id}b`])} USE requests 1 ESTIMATE ${tokens()} ${per}`,
+      `Q.REPORT ${customer} ${id} TOTAL ${tokens()} ESTIMATE ${tokens()} ${per}`,
+      `Q.REPORT ${customer} ${id} ${this.#pick(["CANCEL", `FINISH TOTAL ${tokens()} ${per}`])}`,
+      `Q.PLAN ${customer} ${this.#pick(["small", "large", "large", "DEFAULT"])}`,
+      `Q.LIMITS ${this.#pick([customer, `${planPrefix}{:shared}`])} ${per}`,
+      `Q.GRANT ${planPrefix}credit:${tag} ${id} 10`,
+      this.#pick([usage, `${usage} TOP 2`, `Q.PLANS REFUSED ${planPrefix}`, `Q.CUSTOMER ${customer}`]),
+      this.#pick([`Q.NEWPERIOD ${customer} ${id}`, `Q.ERASE ${customer}`, `INCRBY ${planPrefix}monthly:${tag} 3`]),
+    ]);
+    return plain(...line.split(" "));
+  }
+
+  /** Rounds in which a customer has a pass, while periods end, plans change, and shards are split and merged. */
+  #plans(): readonly Step[] {
+    const asAdmin = (line: string): Step => ({ type: "send", client: "admin", requests: [plain(...line.split(" "))] });
+    const hasSharedLimits = this.#random.chance(1, 2);
+    const apply = (): Step => asAdmin(`Q.PLANS APPLY ${planFile(this.#pick([12, 20, 30]), hasSharedLimits)}`);
+    const steps = [apply()];
+    for (let round = 0; round < 4; round++) {
+      const [customer, id] = [this.#pick(planCustomers), `pass${round}`];
+      const some = (): Step[] =>
+        this.#several(4, () => this.#send(this.#several(2, () => this.#planCommand(customer, id))));
+      const [forMs, ms] = [this.#pick([15_000, 600_000]), this.#pick([4_000, 20_000, 70_000])];
+      const key = this.#pick([customer, `${planPrefix}{:shared}`]);
+      const restart = { type: "restart", hasCheckpoint: round % 2 === 0 } as const;
+      steps.push(asAdmin(`Q.ADMIT ${customer} ID ${id} FOR ${forMs} USE requests 1 ESTIMATE tokens 4 PER key k`));
+      steps.push(...some(), { type: "sleep", ms });
+      this.#values.nowMs += ms;
+      steps.push(this.#pick<Step>([{ type: "split", key }, { type: "merge", key }, restart, apply()]), ...some());
+      if (this.#random.chance(2, 3)) steps.push(asAdmin(`Q.REPORT ${customer} ${id} FINISH TOTAL tokens 15 PER key k`));
+    }
+    return steps;
+  }
+
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
@@ -662,6 +706,7 @@ class Generator {
     if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
     if (!this.#isForRedis && this.#random.chance(1, 4)) steps.push(...this.#budget());
     else if (!this.#isForRedis && this.#random.chance(1, 2)) steps.push(...this.#books());
+    else if (!this.#isForRedis) steps.push(...this.#plans());
     while (steps.length < length) steps.push(...this.#steps());
     // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
     const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];

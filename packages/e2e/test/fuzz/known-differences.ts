@@ -87,8 +87,12 @@ function differOnlyInOrder({ reply, expected }: Difference, size = 1): boolean {
 
 const without = (reply: Reply, at: number): Reply => ({ ...reply, items: reply.items.toSpliced(at, 1) });
 
-const withoutVersions = (reply: Reply): Reply =>
-  /^\d+-\d+$/.test(reply.text) ? { ...reply, text: "" } : { ...reply, items: reply.items.map(withoutVersions) };
+/** The id of an allowance's reserve ends with the position at which it was made. */
+const withoutPositions = (reply: Reply): Reply => ({
+  ...reply,
+  text: reply.text.replace(/(^|:reserve@)\d+-\d+$/, "$1"),
+  items: reply.items.map(withoutPositions),
+});
 
 /** Walks that cover all keys in one reply must have the same keys. */
 function differInChoiceOfKeys(difference: Difference): boolean {
@@ -193,7 +197,7 @@ const fromShards: readonly KnownDifference[] = [
     matches: (difference) => {
       const { reply, expected } = difference;
       if (is(difference, "q.info")) return areEqual(without(reply, 3), without(expected, 3));
-      if (is(difference, "q.customer")) return areEqual(withoutVersions(reply), withoutVersions(expected));
+      if (is(difference, "q.customer q.holds")) return areEqual(withoutPositions(reply), withoutPositions(expected));
       const events = (each: Reply): string =>
         (each.items[1]?.items ?? []).map((event) => shown(without(event, 0))).join();
       return is(difference, "q.events") && bothSucceed(difference) && events(reply) === events(expected);

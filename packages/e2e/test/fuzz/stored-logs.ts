@@ -8,6 +8,7 @@ import { ChunkBuilder, recordsOf } from "@quipu/backup";
 import { ByteReader, ByteWriter, invariant, type Lsn, version } from "@quipu/core";
 import { CounterMachine, type MachineLimits, operationsOf, readableCommandsOf } from "@quipu/state";
 import { generate } from "./generator.ts";
+import { planFile } from "./plan-file.ts";
 import { plain, type Request, type Scenario, type Step } from "./request.ts";
 import { runScenario } from "./run.ts";
 import { session, startMs } from "./values.ts";
@@ -89,13 +90,14 @@ export async function writeStoredRuns(kept: readonly StoredRun[]): Promise<numbe
 }
 
 /** The seeds of the stored scenarios. They were chosen for their operations, and for the small size of their logs. */
-const seeds = [1, 2, 3, 4, 6, 7, 10, 13];
+const seeds = [1, 2, 3, 4, 6, 7, 10, 13, 15];
 
 function scenarios(): readonly (readonly [name: string, scenario: Scenario])[] {
   return [
     ...seeds.map((seed) => [`seed ${seed}`, generate(seed)] as const),
     ["rare commands", rareCommands()],
     ["books", books()],
+    ["plans", plans()],
   ];
 }
 
@@ -121,17 +123,23 @@ function rareCommands(): Scenario {
     ),
   );
   const others = ["SET a 1", "DELEX a IFEQ 2", "DELEX a IFEQ 1", "Q.RULE SET a EXACT MAX 5", "Q.RULE DEL a EXACT"];
-  others.push("GETEX b PERSIST", "Q.LOCK job 1000", "Q.LOCK job 1000 WAIT 3000");
+  others.push("Q.CAS a ~ 3", "GETEX b PERSIST", "Q.LOCK job 1000", "Q.LOCK job 1000 WAIT 3000");
   steps.push({ type: "send", client: "admin", requests: others.map((line) => plain(...line.split(" "))) });
-  const parts = [plain("HSET", "h", "f", "1"), plain("HRANDFIELD", "h"), plain("GETRANGE", "b", "0", "1")];
+  const parts = [
+    plain("HSET", "h", "f", "1"),
+    plain("HRANDFIELD", "h"),
+    plain("GETRANGE", "b", "0", "1"),
+    plain("HSCAN", "h", "0"),
+  ];
   steps.push({ type: "send", client: "admin", requests: [{ type: "multi", parts }] });
   return { shards: 1, isForRedis: false, steps };
 }
 
+const send = (...lines: readonly string[]): Step[] =>
+  lines.map((line) => ({ type: "send", client: "admin", requests: [plain(...line.split(" "))] }));
+
 /** Each operation on the books, with its effect, on one shard and over several. */
 function books(): Scenario {
-  const send = (...lines: readonly string[]): Step[] =>
-    lines.map((line) => ({ type: "send", client: "admin", requests: [plain(...line.split(" "))] }));
   const totals = (amount: number): string => `ADD c{t} -${amount} ADD u{t} ${amount} ADD u ${amount}`;
   // Reads are logged only together with a write.
   const parts = ["INCR u{t}", "Q.WINDOWS u{t}", "Q.CUSTOMER {t}", "Q.INFO c{t}"].map((line) =>
@@ -150,6 +158,28 @@ function books(): Scenario {
     { type: "sleep", ms: 130_000 },
     { type: "send", client: "admin", requests: [{ type: "list", words: ["Q.BATCH", session, "1", "1"], parts }] },
     ...send("Q.ERASE {t}", "Q.GRANT c{t} p1 20", "FLUSHDB"),
+  ];
+  return { shards: 4, isForRedis: false, steps };
+}
+
+/** Each operation of plans, with shared limits on another shard: a pass that overruns, one that lapses, and refusals. */
+function plans(): Scenario {
+  const admit = (id: string, forMs: number): string =>
+    `Q.ADMIT cart:{t} ID ${id} FOR ${forMs} USE requests 1 ESTIMATE tokens 4 PER key k`;
+  const steps: Step[] = [
+    ...send(
+      `Q.PLANS APPLY ${planFile(20, true)}`,
+      admit("long", 600_000),
+      admit("brief", 1_000),
+      admit("third", 1_000),
+    ),
+    ...send("Q.REPORT cart:{t} long TOTAL tokens 3 ESTIMATE tokens 6", "Q.GRANT cart:credit:{t} p1 10"),
+    ...send("Q.PLAN cart:{t} large", admit("canceled", 1_000), "Q.REPORT cart:{t} canceled CANCEL"),
+    { type: "sleep", ms: 70_000 },
+    { type: "split", key: "cart:{t}" },
+    ...send("Q.REPORT cart:{t} long FINISH TOTAL tokens 40", "Q.REPORT cart:{t} brief FINISH TOTAL tokens 2"),
+    ...send("Q.ONCE read Q.LIMITS cart:{t} PER key k"),
+    ...send(`Q.PLANS APPLY ${planFile(30, true)}`, "Q.ADMIT cart:{t} USE tokens 31", "Q.PLAN cart:{t} DEFAULT"),
   ];
   return { shards: 4, isForRedis: false, steps };
 }

@@ -5,6 +5,7 @@
 import { int64Max, int64Min, type Random } from "@quipu/core";
 import { defaultLimits, type MachineLimits } from "@quipu/state";
 import type { CommandArgument } from "@quipu/state/redis";
+import { planCustomers, planFile, planPrefix } from "./plan-file.ts";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 
 /** The clocks of the nodes begin here, unless Redis takes part: 2031-03-10, shortly before midnight. */
@@ -89,6 +90,11 @@ const usual: Readonly<Record<string, Words>> = {
   address: ["127.0.0.1:1"],
   timeout: words("0 1"),
   "node-id": ["0".repeat(40)],
+  json: [planFile(20, false), planFile(30, true)],
+  plan: words("small large large"),
+  meter: words("tokens tokens requests"),
+  attribute: ["key"],
+  month: ["2031-03"],
   "lowest-open": ["1"],
   seconds: words("1 2 10 100 100000"),
   milliseconds: words("1 500 3000 60000 60000 80000000"),
@@ -208,6 +214,9 @@ export class Values {
     // Redis would write a reply of any length.
     if (this.#isForRedis && command.name === "hrandfield") return this.pick(words("0 1 2 10 -1 -5 x"));
     if (isOdd) return this.#odd(argument);
+    if (name === "prefix" && /^q\.(plans|usage)/.test(command.name)) return planPrefix;
+    if (name === "name" && /^q\.(plans|usage)/.test(command.name))
+      return this.pick(before.at(-1) === "LIMIT" ? words("monthly trial") : words("t b"));
     if (this.isTight && ["channel", "prefix"].includes(name)) return this.pick(this.counters);
     if (this.isTight && name === "time") return this.soon();
     if (this.isTight && amountNames.includes(name) && this.#random.chance(2, 3)) return this.amount();
@@ -229,6 +238,7 @@ export class Values {
     if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
     if (isFirst && /^q\.(hold|settle|grow|release|extend)$/.test(name)) return this.pick(this.#holds);
     if (isFirst && /^q\.(period|newperiod|customer|erase)$/.test(name) && !isOdd) return this.pick(customers);
+    if (isFirst && /^q\.(admit|report|plan|limits)$/.test(name) && !isOdd) return this.pick(planCustomers);
     if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
     return this.pick(this.keysOf(group));
   }
