@@ -203,6 +203,10 @@ const samples: Readonly<Record<string, string>> = {
   "q.newperiod": "KEY{acme} upgrade",
   "q.customer": "KEY{acme}",
   "q.erase": "KEY{acme}",
+  "q.admit": "KEY{acme}",
+  "q.report": "KEY{acme} job",
+  "q.plan": "KEY{acme} pro",
+  "q.limits": "KEY{acme}",
   getex: "KEY PERSIST",
   "q.transaction": "ADD KEY 1",
   "q.once": "order INCR KEY",
@@ -214,7 +218,7 @@ const samples: Readonly<Record<string, string>> = {
 /** As in Redis, these have no flag that says so. */
 const mayWrite: ReadonlySet<string> = new Set(["eval", "evalsha"]);
 
-const needsRules = new Set(["q.period", "q.newperiod", "q.erase"]);
+const needsRules = new Set(["q.period", "q.newperiod", "q.erase", "q.plan"]);
 
 test("each command on a key needs the right to read or to write that key", async () => {
   const server = await openSecured();
