@@ -136,7 +136,7 @@ async function serveOldCustomer(page: Page): Promise<() => Promise<void>> {
   return () => http.application.close().then(() => replica.close());
 }
 
-/** Each view with the section that loads last. The documentation shows the first five. */
+/** Each view with the section that loads last. The documentation shows the first six. */
 const views = [
   ["page", "", "Running low"],
   ["page-customer", "customer/{acme}", "Holds"],
@@ -202,7 +202,7 @@ try {
   await page.goto(first.server.httpUrl);
   await page.getByLabel("Token").fill(secret);
   await page.keyboard.press("Enter");
-  for (const [name, link, section] of values.to === undefined ? views.slice(0, 5) : views) {
+  for (const [name, link, section] of values.to === undefined ? views.slice(0, 6) : views) {
     await page.goto(`${first.server.httpUrl}/#/${link}`);
     await page.getByRole("region", { name: section, exact: true }).getByRole("row").first().waitFor();
     if (section === "History" || link === "" || link === "nodes")
