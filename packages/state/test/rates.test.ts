@@ -130,6 +130,15 @@ describe("a rate", () => {
     expect([bench.get("r"), after(bench, 1_000), bench.run(add("r", 1))]).toEqual(["25", "15", "OUT_OF_BOUNDS"]);
   });
 
+  test.each([300, 5_000])("settles a negative hold down to its minimum, after it has drained for %d ms", (ms) => {
+    const bench = withRule({ rate: perSecond(10), minimum: 0 });
+    bench.run(add("r", 10));
+    bench.run(hold("h", 60_000, { r: -10 }));
+    bench.tick(ms);
+    expect(bench.run(settle("h"))).not.toBe("OUT_OF_BOUNDS");
+    expect([bench.get("r"), bench.run(add("r", 11)), bench.run(add("r", 10))]).toEqual(["0", "OUT_OF_BOUNDS", "10"]);
+  });
+
   test("that changes counts from the last change of a counter, which stays until it is empty", () => {
     const bench = withRule({ rate: perSecond(10) });
     bench.run(add("r", 10));

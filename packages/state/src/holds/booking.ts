@@ -100,12 +100,15 @@ export function planBooking(
   const amount = { database, key, delta };
   const conflict = refusalOfIntent(state, amount);
   if (isGone && delta === 0 && conflict === null) return { key, delta, counter, next: value, spent, past, unbooked };
+  const isHeld = own !== undefined && hold.isOpen && excess === unbooked;
+  const drainedTo = isHeld && delta < 0 && conflict === null ? minimumOfRate(state, amount, value) : undefined;
+  if (drainedTo !== undefined) return { key, delta, counter, next: drainedTo, spent, past, unbooked };
   if (hold.phase === "decided") {
     const next = counter < 0 ? valueOfNew(state, amount) : afterSteps(value, delta, 1);
     return { key, delta, counter, next, spent, past, unbooked };
   }
   // A part of the amount may be too little for a new counter, which must not be outside its bounds.
-  const isPromised = own !== undefined && hold.isOpen && excess === unbooked && (counter >= 0 || delta === 0);
+  const isPromised = isHeld && (counter >= 0 || delta === 0);
   // The counters that a hold has named can be created also by a user that has reached its limits.
   const exempted = own === undefined ? 0 : state.context.exhausted;
   const refusal =
@@ -113,6 +116,14 @@ export function planBooking(
   if (refusal !== null && !mayOverdraw(state, entry, amount, refusal))
     return refusalOfAmount(state, entry, amount, refusal);
   return { key, delta, counter, next: afterSteps(value, delta, 1), spent, past, unbooked };
+}
+
+/** Returns where a held subtraction ends if a rate has drained some of what it would take: at the minimum. */
+function minimumOfRate({ counters }: State, { database, key, delta }: Addition, value: Int64): Int64 | undefined {
+  if (!counters.rules.hasWindows) return undefined;
+  const { rate, minimum } = counters.rules.find(database, key);
+  if (rate === null || minimum === null || afterSteps(value, delta, 1) >= minimum) return undefined;
+  return value < minimum ? value : minimum;
 }
 
 interface Drawn extends Pick<Booking, "spent" | "past"> {

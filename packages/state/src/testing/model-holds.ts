@@ -361,15 +361,20 @@ function planBooking(
   const [unbooked, beyond] = isLeftOut ? [excess, 0n] : [0n, excess];
   const delta = spending.reduce((sum, each) => sum + each.delta, beyond);
   const wasGone = portions[0] !== undefined && isGone(state, database, key, portions[0]);
-  const isPromised =
-    own !== undefined && known.state === "open" && beyond === 0n && (counter !== undefined || delta === 0n);
+  const isHeld = own !== undefined && known.state === "open" && beyond === 0n;
+  const value = typeof counter?.value === "bigint" ? counter.value : state.firstValue(database, key);
+  // What a rate has drained cannot be subtracted again.
+  const { minimum } = state.boundsOf(database, key);
+  const hasDrained =
+    isHeld && delta < 0n && rateFor(state, database, key) !== undefined && value + delta < (minimum ?? value + delta);
+  const next = hasDrained ? (value < (minimum as bigint) ? value : (minimum as bigint)) : value + delta;
+  const isPromised = hasDrained || (isHeld && (counter !== undefined || delta === 0n));
   const refused = isPromised || (wasGone && delta === 0n) ? undefined : refusalOfAdd(state, database, key, delta);
   if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
   const change = (): void => {
     for (const each of past) bookInWindow(state, database, key, each);
     if (delta === 0n) return;
-    const value = typeof counter?.value === "bigint" ? counter.value : state.firstValue(database, key);
-    state.put(database, key, value + delta, counter?.expiresAtMs);
+    state.put(database, key, next, counter?.expiresAtMs);
     if (delta < 0n) state.setGrants(database, key, spent(counter?.grants ?? [], -delta, spending));
   };
   const left = portions.map((each, at) => ({ ...each, delta: each.delta - (taken[at]?.delta ?? 0n) }));
