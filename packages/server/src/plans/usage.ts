@@ -17,7 +17,7 @@ import {
   slotOfCursor,
 } from "@quipu/state";
 import { rangeFrom, Refusal } from "@quipu/state/redis";
-import { errorOf, fieldsOf, integerText, itemsOf, numberOf, textOf, unexpected } from "../common/outcome-values.ts";
+import { errorOf, fieldsOf, integerText, itemsOf, numberOf, unexpected } from "../common/outcome-values.ts";
 import { rulesUnder } from "./apply-plans.ts";
 
 export type { UsageRow } from "@quipu/core";
@@ -223,7 +223,7 @@ class Rows {
 
   add(item: OutcomeValue): void {
     const fields = fieldsOf("allowanceUsage", item);
-    const [key, limit] = [bufferOf(fields.key), textOf(fields.limit) ?? ""];
+    const [key, limit] = [bufferOf(fields.key), bufferOf(fields.limit).toString()];
     const name = customerIn(key, this.#prefixBytes + limit.length + 1);
     if (name === undefined || (this.#query.limit ?? limit) !== limit) return;
     if (this.#seen.size === this.#seen.add(key.toString("latin1")).size) return;

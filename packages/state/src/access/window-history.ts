@@ -41,8 +41,14 @@ const stateWords = { open: textOutcome("open"), closed: textOutcome("closed"), f
 const keySteps = 40;
 const windowSteps = 20;
 
-/** Returns the windows of a key in the range, the oldest first. Throws OutOfSteps. */
+/** Returns the windows of a key in the range, and since when they are complete. Throws OutOfSteps. */
 export function windowsOf(state: State, { database, key }: KeyName, range: WindowRange, nowMs: number): KeyWindows {
+  const name = { database, key };
+  return { database, key, windows: listWindows(state, name, range), sinceMs: sinceMsOf(state, name, nowMs) };
+}
+
+/** Returns the windows of a key in the range, the oldest first. Throws OutOfSteps. */
+export function listWindows(state: State, { database, key }: KeyName, range: WindowRange): readonly ListedWindow[] {
   const [{ counters, logTimeMs, budget }, name] = [state, { database, key }];
   budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
   const stored = closedWindowsForRead(state, name);
@@ -69,7 +75,7 @@ export function windowsOf(state: State, { database, key }: KeyName, range: Windo
     if (window.used !== 0 || holds > 0) list(window, holds, window.endMs > logTimeMs ? "open" : "closed");
   }
   budget.spend(windows.length * windowSteps);
-  return { database, key, sinceMs: sinceMsOf(state, name, nowMs), windows };
+  return windows;
 }
 
 /** Returns the time after which every window of the key that has ended with use is still there. Null without KEEP. */

@@ -3,7 +3,7 @@ import { type Int64, resultItems } from "@quipu/core";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, bytes, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
-import { type WindowRange, windowsOf } from "../access/window-history.ts";
+import { listWindows, type WindowRange } from "../access/window-history.ts";
 
 interface Period {
   startMs: number;
@@ -27,12 +27,7 @@ const ruleSteps = 10;
  * Returns the result `allowanceUsage` of `resultFields`, which is the same for the keys of all three parts. Nothing if the
  * key belongs to no allowance, or that has no windows in the range. Throws OutOfSteps.
  */
-export function allowanceUsageOf(
-  state: State,
-  name: KeyName,
-  range: WindowRange,
-  nowMs: number,
-): readonly OutcomeValue[] {
+export function allowanceUsageOf(state: State, name: KeyName, range: WindowRange): readonly OutcomeValue[] {
   const { database, key } = name;
   state.budget.spend(ruleSteps);
   const { planned } = state.counters.rules.inherited(database, key);
@@ -41,7 +36,11 @@ export function allowanceUsageOf(
   const tail = key.subarray(heads[planned.part].length);
   const periods = new Map<number, Period>();
   for (const [part, field] of parts) {
-    const { windows } = windowsOf(state, { database, key: joined(heads[part], tail) }, range, nowMs);
+    const windows = listWindows(
+      state,
+      { database, key: part === planned.part ? key : joined(heads[part], tail) },
+      range,
+    );
     for (const { startMs, endMs, used, state: stage } of windows) {
       const period = periods.get(endMs) ?? { startMs, endMs, included: 0, paid: 0, debt: 0, isFinal: 1 };
       periods.set(endMs, period);
@@ -56,7 +55,7 @@ export function allowanceUsageOf(
   return [
     array(
       resultItems("allowanceUsage", {
-        key: bytes(joined(heads.own, tail)),
+        key: bytes(planned.part === "own" ? key : joined(heads.own, tail)),
         limit: nameOutcome,
         periods: array(listed),
       }),

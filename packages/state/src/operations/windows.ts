@@ -94,7 +94,7 @@ export function scanWindows(
         break;
       }
       if (pattern !== null && !globMatches(pattern, key, budget)) continue;
-      if (isUsage) found.push(...allowanceUsageOf(state, { database, key }, range, nowMs));
+      if (isUsage) found.push(...allowanceUsageOf(state, { database, key }, range));
       else inSlot.push(windowsOf(state, { database, key }, range, nowMs));
     }
     for (const own of inSlot.sort((left, right) => compareBytes(left.key, right.key)))
