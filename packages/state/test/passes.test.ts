@@ -10,6 +10,7 @@ import { senderOf } from "../src/record/record-users.ts";
 import { jumpOverLostChanges } from "../src/restore/lost-changes.ts";
 import { bytes, type Plain } from "./bench.ts";
 import { erase } from "./support/book-bench.ts";
+import { grant } from "./support/hold-commands.ts";
 import { dayMs, hourMs, PlanBench } from "./support/plan-bench.ts";
 import { admit, adoptPlans, limits, report, setPlan } from "./support/plan-commands.ts";
 import { add, finish, get, prepare } from "./transactions/shard-bench.ts";
@@ -151,6 +152,87 @@ test("a pass cannot grow into the next window of a shared quota with more than f
   bench.report("job", { estimate: { tokens: 45 } });
   bench.end("job", 40);
   expect(bench.get("api:pool:{:shared}")).toBe("30");
+});
+
+describe("a cancel", () => {
+  test("takes the known amount back from a period that has ended, while its pass keeps that from being final", () => {
+    const bench = new PlanBench(file);
+    bench.grant("first", 50);
+    bench.tickTo(february - 1_000);
+    bench.use(90);
+    bench.admit({ id: "job", use: { tokens: 30 } });
+    bench.tickTo(february);
+    bench.use(1);
+    bench.report("job", { step: "cancel" });
+    expect([bench.invoice(), bench.credit]).toEqual([["90 0 0 final", "1 0 0"], 50]);
+  });
+
+  test("leaves a final period as it is", () => {
+    const bench = new PlanBench(file);
+    bench.setPlan("pro");
+    bench.tickTo(february - 1_000);
+    bench.admit({ id: "job", use: { tokens: 30 } });
+    bench.tickTo(february);
+    bench.report("job", { total: { tokens: 0 } });
+    bench.report("job", { step: "cancel" });
+    expect(bench.invoice()).toEqual(["30 0 0 final"]);
+  });
+
+  test("gives no credit to a customer that was erased since", () => {
+    const bench = new PlanBench(file);
+    bench.setPlan("pro");
+    bench.grant("first", 50);
+    bench.admit({ id: "job", use: { tokens: 150 } });
+    bench.run(erase("api:{acme}"));
+    bench.use(1);
+    bench.report("job", { step: "cancel" });
+    expect(bench.credit).toBe(0);
+  });
+});
+
+test.each([
+  { meter, max: 100 },
+  { meter, rate: "100/day" },
+  { meter, included: 100, every: "period" },
+])("a known amount of 0 gets no request past an overdrawn limit: %o", (limit) => {
+  const bench = new PlanBench({ default: "free", plans: { free: { limit } } });
+  const job = (id: string): Plain => bench.admit({ id, use: { tokens: 0 } }).verdict;
+  expect([job("a"), bench.end("a", 100), job("b"), bench.end("b", 1)]).toEqual(Array(4).fill("ALLOWED"));
+  expect(job("c")).not.toBe("ALLOWED");
+});
+
+test("a request above the allowance and its spend cap together never fits", () => {
+  const bench = new PlanBench({ default: "free", plans: { free: { monthly: { ...monthly, paidMax: 50 } } } });
+  bench.grant("first", 1_000);
+  expect([151, 120, 151, 150].map((tokens) => bench.use(tokens))).toEqual(["NEVER", "ALLOWED", "NEVER", "WAIT"]);
+});
+
+test("a quota with a grant that becomes a rate does not drain, and has no reset", () => {
+  const bench = new PlanBench({ default: "free", plans: { free: { limit: { meter, max: 100 } } } });
+  bench.run(grant("api:limit:{acme}", "first", 50, null));
+  bench.apply({ default: "free", plans: { free: { limit: { meter, rate: "100/day" } } } });
+  expect(bench.admit({ use: { tokens: 1 } })).toMatchObject({
+    verdict: "ALLOWED",
+    rows: { limit: { left: 49, resetAfterMs: null } },
+  });
+});
+
+test("a pass that was open at a flush leaves no reserve behind", () => {
+  const bench = withPass();
+  bench.run({ type: "flush", database: 0 });
+  bench.end("job", 10);
+  expect([bench.machine.statistics.holdEntries, bench.run(erase("api:{acme}"))]).toEqual([0, "1"]);
+});
+
+test("a pass that was lapsed at a flush books on the shared limits only what it reports afterwards", () => {
+  const bench = new PlanBench({ ...file, shared: { pool: { meter, max: 50 } } });
+  bench.admit({ id: "job", use: { tokens: 5 }, estimate: { tokens: 20 }, forMs: 1_000 });
+  bench.report("job", { total: { tokens: 10 }, forMs: 1_000 });
+  bench.tick(2_000);
+  bench.node.recover();
+  bench.run({ type: "flush", database: 0 });
+  bench.end("job", 12);
+  expect([bench.get("api:monthly:{acme}"), bench.get("api:pool:{:shared}")]).toEqual(["2", "2"]);
 });
 
 describe("a cluster that still has the feature level of version 1.0 takes nothing of plans:", () => {

@@ -10,6 +10,7 @@ import {
   noReserve,
   oldestOf,
   putReserve,
+  shrinkReserve,
   sumOf,
   withPortion,
 } from "@quipu/tables/holds/reserve";
@@ -111,6 +112,10 @@ export function storePass(account: Account, entry: PassEntry, gauges: readonly G
     state.holds.closed.addReceipt(database, name, encodePass(pass), user, keptUntilMs);
   }
   keepReserves(account, gauges);
+  // A period that a flush has removed may still have its reserve.
+  for (const { beyond, counter, own } of gauges)
+    if (beyond && own && counter.period === undefined && state.holds.isGone(database, own.key, own))
+      shrinkReserve(state.counters, state.holds, database, own, state);
   return pass;
 }
 

@@ -103,19 +103,23 @@ export function refundRate(account: Account, { counter }: Gauge, pass: Pass, unu
   if (refund > 0) account.add(counter, -refund);
 }
 
-/** Takes back what an admission has booked, unless its window has ended. */
+/** Takes back what an admission has booked, unless its window has ended and the pass does not keep it open. */
 export function undoAdmission(account: Account, gauge: Gauge, pass: Pass): void {
   const { counter, beyond, limit } = gauge;
   const { known, first } = meterOf(gauge, pass.meters);
   if (limit.kind === "rate") return refundRate(account, gauge, pass, known + first);
   const admitted = pass.limits.find((each) => each.limit === limit.number) as PassLimit;
-  if (known === 0 || counter.id < 0 || counter.endMs !== admitted.windowEndMs) return;
-  const takeBack = (reading: Reading, amount: number): void =>
-    account.add(reading, -Math.max(0, Math.min(amount, reading.value)));
-  if (beyond === undefined) return takeBack(counter, known);
-  const rest = known - admitted.included;
-  takeBack(counter, admitted.included);
-  takeBack(beyond.paid, admitted.paid);
-  takeBack(beyond.debt, rest - admitted.paid);
-  if (beyond.credit !== undefined && admitted.usesCredit) account.add(beyond.credit, rest);
+  const exists = counter.id >= 0 || counter.period !== undefined;
+  if (known === 0 || !exists || counter.endMs !== admitted.windowEndMs) return;
+  const takeBack = (reading: Reading, amount: number): number => {
+    const taken = Math.max(0, Math.min(amount, reading.value));
+    account.add(reading, -taken);
+    return taken;
+  };
+  takeBack(counter, beyond === undefined ? known : admitted.included);
+  if (beyond === undefined) return;
+  // The credit gets only what leaves the invoice, which an erasure may have emptied.
+  const refund =
+    takeBack(beyond.paid, admitted.paid) + takeBack(beyond.debt, known - admitted.included - admitted.paid);
+  if (beyond.credit !== undefined && admitted.usesCredit) account.add(beyond.credit, refund);
 }

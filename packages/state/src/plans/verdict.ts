@@ -17,11 +17,11 @@ export function judgeAdmission(account: Account, gauges: readonly Gauge[], meter
 
 export const lets = ({ verdict, terms }: Gauge): boolean => verdict === "ALLOWED" || !terms.isEnforced;
 
-/** Returns the room that an admission needs, or undefined if it does not name the meter. An estimate of 0 needs some. */
+/** Returns the room that an admission needs, or undefined if it uses nothing of the meter. An estimate of 0 needs some. */
 export function neededOf({ limit }: Gauge, meters: readonly Demand[]): number | undefined {
   if (limit.kind === "slots") return 1;
   const { known = null, estimate = null } = named(meters, limit.meterBytes) ?? {};
-  if (estimate === null) return known ?? undefined;
+  if (estimate === null) return known || undefined;
   return Math.max(1, (known ?? 0) + estimate);
 }
 
@@ -36,7 +36,7 @@ export function judge(account: Account, gauge: Gauge, amount: number | undefined
   const needed = amount ?? 0;
   const isBlind = account.state.failpoint === "admission-ignores-estimates" && gauge.limit.kind === "quota";
   const held = amount === undefined || isBlind ? 0 : gauge.counter.held;
-  if (size === null || amount === 0 || value + held + needed <= size) return;
+  if (size === null || value + held + needed <= size) return;
   if (needed > size) return refuse(gauge, "NEVER");
   const untilEndMs = endMs > 0 ? endMs - account.nowMs : Infinity;
   if (gauge.limit.kind !== "rate")
@@ -75,7 +75,10 @@ function wait(gauge: Gauge, ms: number): void {
 /** Returns the time until a limit has its full size again, or null if time alone does not do that. */
 function untilResetMs({ state, database, nowMs }: Account, { limit, counter }: Gauge): number | null {
   const { id, key, endMs, rule } = counter;
-  if (limit.kind === "rate") return id < 0 || rule.rate === null ? 0 : state.counters.rates.msUntil(id, 0);
+  if (limit.kind === "rate") {
+    const ms = id < 0 || rule.rate === null ? 0 : state.counters.rates.msUntil(id, 0);
+    return ms === Infinity ? null : ms;
+  }
   if (endMs > 0) return Math.max(0, endMs - nowMs);
   const times = rule.times && state.counters.periods.timesFor(database, key);
   return times && times.at(nowMs).endMs - nowMs;

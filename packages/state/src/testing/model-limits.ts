@@ -16,6 +16,8 @@ export const most = (...all: bigint[]): bigint => all.reduce((left, right) => (l
 export const sumOf = (all: readonly { readonly delta: bigint }[]): bigint =>
   all.reduce((sum, { delta }) => sum + delta, 0n);
 
+export const reserveIdOf = (key: string, born: number | undefined): string => `\0R{}${key}@${born}`;
+
 export type Refusal = { readonly verdict: "WAIT"; readonly retryMs: number } | { readonly verdict: "PAY" | "NEVER" };
 
 /** The advice to wait while only running requests are in the way. */
@@ -115,7 +117,7 @@ export class ModelLimit {
 
   /** The id of the hold that reserves credit for the period. */
   get reserveId(): string {
-    return `\0R{}${this.keyOf()}@${this.part()?.born}`;
+    return reserveIdOf(this.keyOf(), this.part()?.born);
   }
 
   /** The portions of the credit that the period has reserved, the oldest first. */
@@ -152,7 +154,7 @@ export class ModelLimit {
     if (this.limit.kind === "allowance") return this.#refusalOfAllowance(amount ?? least(1n, this.used(".debt")));
     const { size } = this.terms;
     const [needed, held] = amount === undefined ? [0n, 0n] : [amount, this.held];
-    if (amount === 0n || this.used() + held + needed <= size) return undefined;
+    if (this.used() + held + needed <= size) return undefined;
     if (needed > size) return { verdict: "NEVER" };
     if (this.limit.kind === "rate")
       return waitFor(

@@ -4,11 +4,11 @@
  */
 import type { ErrorCode } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
-import { bookInWindow } from "./model-books.ts";
+import { bookInWindow, holdsIn } from "./model-books.ts";
 import { endGrants } from "./model-grants.ts";
 import type { ModelHold, ModelPortion } from "./model-held.ts";
 import { endOf, lookedAt } from "./model-holds.ts";
-import { least, limitsOfPlan, ModelLimit, most, type Refusal } from "./model-limits.ts";
+import { least, limitsOfPlan, ModelLimit, most, type Refusal, reserveIdOf } from "./model-limits.ts";
 import type { Admitted, Amounts, Attributes, ModelPass } from "./model-pass.ts";
 import { type Customer, customerOf, sharedTag } from "./model-plans.ts";
 import { withNewRates } from "./model-rates.ts";
@@ -149,7 +149,7 @@ function admit(state: ModelState, customer: Customer, request: Variant<"admit">)
   const [known, estimate] = [amountsOf(request, "known"), amountsOf(request, "estimate")];
   const neededOf = (each: ModelLimit): bigint | undefined => {
     if (each.limit.kind === "slots") return 1n;
-    if (!estimate.has(each.limit.meter)) return known.get(each.limit.meter);
+    if (!estimate.has(each.limit.meter)) return known.get(each.limit.meter) || undefined;
     return most(1n, amountIn(known, each) + amountIn(estimate, each));
   };
   const refusals = new Map(limits.map((each) => [each, each.refusalOf(neededOf(each))]));
@@ -268,17 +268,19 @@ function book(of: ModelLimit, pass: ModelPass, total: bigint, hold: ModelHold | 
   addToPart(of, "", total - before - (past === undefined ? 0n : estimated));
 }
 
-/** Takes the known amount back from a quota or an allowance, if it is still in the window that got it. */
+/** Takes the known amount back from a quota or an allowance, if the pass is still in the window that got it. */
 function undo(of: ModelLimit, pass: ModelPass): void {
   const { windowEndMs, included, paid, usesCredit } = pass.limits.find(
     ({ limit }) => limit === of.limit.number,
   ) as Admitted;
-  if (of.limit.kind === "rate" || of.past !== undefined || of.part()?.endMs !== windowEndMs) return;
+  if (of.limit.kind === "rate" || of.part()?.endMs !== windowEndMs) return;
   const known = amountIn(pass.known, of);
   const parts =
     of.limit.kind === "allowance" ? { "": included, ".paid": paid, ".debt": known - included - paid } : { "": known };
+  const billed = (): bigint => of.used(".paid") + of.used(".debt");
+  const before = billed();
   for (const [part, amount] of Object.entries(parts)) addToPart(of, part, -most(0n, least(amount, of.used(part))));
-  if (usesCredit) addTo(of.state, of.customer.database, of.creditKey, known - included);
+  if (usesCredit) addTo(of.state, of.customer.database, of.creditKey, before - billed());
 }
 
 /** A request that was canceled starts no window. */
@@ -321,6 +323,15 @@ function store(
     });
   }
   keepReserves(limits);
+  dropUnusedReserves(state, before);
+}
+
+/** The reserve of a period that a flush has removed goes with the last pass of that period. */
+function dropUnusedReserves(state: ModelState, ended: ModelHold | undefined): void {
+  for (const { key, portions } of ended?.amounts ?? [])
+    for (const { born } of portions)
+      if (born !== null && holdsIn(state, key, born).length === 0)
+        state.holds.delete(`${ended?.database}/${reserveIdOf(key, born)}`);
 }
 
 function keepReserves(limits: readonly ModelLimit[]): void {
@@ -366,6 +377,7 @@ function lapse(state: ModelState, pass: ModelPass, hold: ModelHold, untilMs: num
     const size = each.past === undefined ? state.boundsOf(pass.database, each.keyOf()).maximum : each.past.limit;
     keepReserve(each, size ?? 0n, false);
   }
+  dropUnusedReserves(state, hold);
 }
 
 export function setPlan(state: ModelState, operation: Variant<"setPlan">): Expected {

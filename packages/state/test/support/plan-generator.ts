@@ -285,9 +285,8 @@ export class PlanGenerator {
     if (choice >= 28 && choice < 30 && this.#has("periods")) return newPeriod(name, `period-${++this.#count}`);
     if (choice >= 30 && choice < 32 && this.#has("periods"))
       return setPeriod(name, periodOf(this.#pick(12, 24, 48) * hourMs, this.#random.below(24) * hourMs));
-    // A flush forgets what the shared limits have booked of a lapsed pass, which then books it there again.
     if (choice >= 32 && choice < 35 && this.#has("removals"))
-      return this.#chance(80) || this.#has("shared") ? erase(name) : { type: "flush", database: 0 };
+      return this.#chance(80) ? erase(name) : { type: "flush", database: 0 };
     return this.#decision(customer);
   }
 
@@ -408,7 +407,7 @@ export class PlanGenerator {
       world.machine.statistics.holdEntries === 0 && (left as Plain[]).length === 0,
       `holds are left: ${JSON.stringify(left)}`,
     );
-    if (!this.#has("shared")) return;
+    if (!this.#has("shared") || world.wasFlushed) return;
     const pool = Number(plain(world.machine.read({ type: "get", database: 0, key: bytes("api:all-pool:{:shared}") })));
     const reported = [...world.ledgers.values()].reduce((sum, ledger) => sum + ledger.reported, 0);
     invariant(pool === reported, `the shared quota has ${pool} of ${reported} reported tokens`);

@@ -46,6 +46,7 @@ export class PlanWorld {
   /** How far the clock of the next records is ahead of log time. */
   aheadMs = 0;
   sender: string | undefined;
+  wasFlushed = false;
 
   constructor(options: WorldOptions) {
     this.#options = options;
@@ -96,10 +97,11 @@ export class PlanWorld {
     this.trace.push(`at ${this.timeMs} (+${this.timeMs - machine.logTimeMs}, ahead ${this.aheadMs}, ${this.sender})`);
     invariant(machine.beginRecord(position, this.#recordOf(operations)) === "apply", "a record is not applied");
     if (isLater) for (const ledger of this.ledgers.values()) ledger.check(machine);
+    const hadWork: boolean[] = [];
     const outcomes = operations.map((operation) => {
+      hadWork.push(hasDueWork(machine));
       this.trace.push(`  ${textOfOperation(operation)}`);
-      if (isDecision(operation) && machine.nextDueMs <= machine.logTimeMs)
-        this.#options.note("a decision in a backlog");
+      if (isDecision(operation) && hadWork.at(-1) === true) this.#options.note("a decision in a backlog");
       const outcome = this.#applyNext();
       this.trace.push(`    → ${JSON.stringify(plain(outcome))}`);
       this.#enter(operation, outcome);
@@ -108,9 +110,10 @@ export class PlanWorld {
     machine.endRecord();
     const read = { type: "get", database: 0, key: bytes("other") } as const;
     // A refusal may do work that is due anyway: a backlog, or the end of a grant that an earlier command has freed.
-    const isIdle = (count: number): boolean =>
-      operations.slice(0, count).every((each, at) => isRefusal(each, outcomes[at] as OutcomeValue));
-    const forTwin = operations.map((each, at) => (!this.#options.hasBacklog && isIdle(at + 1) ? read : each));
+    // In a backlog, the size of the record also decides how much of that is done first.
+    const forTwin = operations.map((each, at) =>
+      !this.#options.hasBacklog && hadWork[at] === false && isRefusal(each, outcomes[at] as OutcomeValue) ? read : each,
+    );
     this.#twin.apply(position, this.#recordOf(forTwin));
     invariant(
       this.#twin.stateHash() === machine.stateHash(),
@@ -128,6 +131,7 @@ export class PlanWorld {
 
   #enter(operation: Operation, outcome: OutcomeValue): void {
     const { type } = operation;
+    this.wasFlushed ||= type === "flush";
     const keys = "amounts" in operation ? (operation.amounts ?? []).map(({ key }) => key) : [];
     const names = [...keys, ...("key" in operation ? [operation.key] : [])].map(textOf).join();
     for (const [customer, ledger] of this.ledgers) {
@@ -207,6 +211,11 @@ export class PlanWorld {
     this.#feed = { split, merge }[how](this.#feed, []);
     this.reload();
   }
+}
+
+function hasDueWork(machine: CounterMachine): boolean {
+  const { endings, logTimeMs } = machine["state"];
+  return endings.some(({ expiry }) => expiry.nextMs <= logTimeMs);
 }
 
 function isRefusal(operation: Operation, outcome: OutcomeValue): boolean {

@@ -24,6 +24,7 @@ import {
   spreadHold,
   withoutNames,
 } from "./hold.ts";
+import { outlastsFlush } from "./pass.ts";
 
 /** The fields of the state that decide what has become of an expired hold. */
 export interface ShardOfHolds extends Pick<RetainingShard, "slots"> {
@@ -61,8 +62,9 @@ export class ClosedHolds {
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
     const [state, expiresAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
-    if (state === grantReceipt && payload.varint() !== this.#shard.flushes[database]) return undefined;
+    const isFlushed = state === grantReceipt && payload.varint() !== this.#shard.flushes[database];
     const receipt = state === grantReceipt ? payload.source.slice(payload.position, payload.end) : undefined;
+    if (isFlushed && !outlastsFlush(id, receipt as Uint8Array)) return undefined;
     if (state !== holdExpired)
       return { id: -1, state, user, openedAtMs: 0, receipt, expiresAtMs, contentBytes: 0, content: noContent };
     const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];

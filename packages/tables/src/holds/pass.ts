@@ -124,3 +124,8 @@ export function partOfPass(key: Uint8Array, pass: Uint8Array): Uint8Array {
 export function planHoldOf(name: Uint8Array): PlanHold | undefined {
   return name[0] === partMark ? kindsByStamp.get(name[1] as number) : undefined;
 }
+
+/** True for the part of a lapsed pass. That pass is a hold, which a flush keeps, so the part must know what it has booked. */
+export function outlastsFlush(name: Uint8Array, receipt: Uint8Array): boolean {
+  return planHoldOf(name) === "part" && decodePass(receipt).state === "lapsed";
+}
