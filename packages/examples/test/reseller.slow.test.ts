@@ -151,7 +151,7 @@ test("the session ends five hours after its first request", async () => {
 
 test("the provider's cap applies to all customers together", async () => {
   await ask("1000000", "anna", "globex");
-  expect(await ask("1")).toBe("429 provider");
+  expect(await ask("1")).toBe("429"); // Customers are not told about shared limits.
   await quipu.clock.advance(1_000);
   expect(await ask("1")).toBe("200 1");
 });
