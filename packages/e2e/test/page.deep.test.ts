@@ -415,7 +415,7 @@ test("support sees a customer's plan, usage, passes and refusals, and changes th
   expect(await cells("Plan free", markup)).toMatch(/ 1 2 50% in 1\d h$/);
   expect(await cells("Plan free", "running")).toBe("running 3 at once 2 3 33%");
   expect(await cells("This period", "monthly")).toBe("monthly 1000 200 0 200");
-  expect(await cells("Limits that are not enforced", "trial")).toBe("trial 2");
+  expect(await cells("Limits that are not enforced", "trial")).toBe("trial 3");
   expect(await cells("Recent refusals", "requests")).toMatch(/Must wait requests key k1 free 2$/);
   await row(page, "Open passes and holds", "job-7").getByText("pass", { exact: true }).waitFor();
   await row(page, "Grants", "payment-7").waitFor();
@@ -427,7 +427,7 @@ test("support sees a customer's plan, usage, passes and refusals, and changes th
 
   await page.getByRole("link", { name: "Plans", exact: true }).click();
   expect(await cells("Shared limits of api:", "provider")).toContain("7697 9000");
-  expect(await cells("Unenforced limits of api:", "acme")).toBe("acme trial 2");
+  expect(await cells("Unenforced limits of api:", "acme")).toBe("acme trial 3");
   expect(await cells("Top customers of api:", "acme")).toBe("acme monthly 1000 200 0");
   await row(page, "Top customers of api:", markup).getByRole("link").click();
   await row(page, "This period", "monthly").waitFor();
