@@ -217,6 +217,19 @@ test("a quota with a grant that becomes a rate does not drain, and has no reset"
   });
 });
 
+test("a pass that lapses frees an expired grant, also if credit was reserved after its end", () => {
+  const bench = new PlanBench({ default: "free", plans: { free: { monthly } } });
+  bench.grant("lasting", 8);
+  bench.grant("expiring", 20, bench.timeMs + 1_000);
+  bench.start("early", 106);
+  bench.tick(2_000);
+  bench.start("late", 3, 1_000);
+  expect(bench.credit).toBe(14);
+  bench.tick(2_000);
+  expect([bench.credit, reloaded(bench).credit]).toEqual([11, 11]);
+  expect([bench.end("early", 106), bench.invoice(), bench.credit]).toEqual(["ALLOWED", ["100 6 0"], 5]);
+});
+
 test("a pass that was open at a flush leaves no reserve behind", () => {
   const bench = withPass();
   bench.run({ type: "flush", database: 0 });

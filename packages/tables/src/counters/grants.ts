@@ -213,6 +213,14 @@ export class CounterGrants {
     if (this.keepsClosed(id, afterGrant) && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
   }
 
+  /**
+   * Call this after all portions of an amount were added or removed. Their sum changes with the first one, so until the last
+   * one it is not known which of them keep a closed grant. `id` may be -1.
+   */
+  afterPortions(id: number): void {
+    if (id >= 0 && this.lastClosed(id) > 0 && this.#shard.featureLevel >= version2Level) this.reschedule(id);
+  }
+
   /** Forgets the holds of a counter that is removed. */
   dropHolds(id: number): void {
     if (this.#lateHolds.size > 0) this.#lateHolds.delete(id);

@@ -421,6 +421,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
           0,
           ...portions.map((each) => this.#changePortion(change, amount.key, each, sumAt(portions, each))),
         );
+      if (tellsGrants && portions !== undefined && portions.length > 1)
+        this.#counters.grants.afterPortions(this.#counters.find(change.database, amount.key));
     }
     return count;
   }
