@@ -285,8 +285,10 @@ export class PlanGenerator {
     if (choice >= 28 && choice < 30 && this.#has("periods")) return newPeriod(name, `period-${++this.#count}`);
     if (choice >= 30 && choice < 32 && this.#has("periods"))
       return setPeriod(name, periodOf(this.#pick(12, 24, 48) * hourMs, this.#random.below(24) * hourMs));
+    // After a flush, an open part holds its amounts again when it next asks its pass. The model doesn't know that time.
+    const hasOpenParts = this.#has("shared") && this.world.machine["state"].holds.ownParts > 0;
     if (choice >= 32 && choice < 35 && this.#has("removals"))
-      return this.#chance(80) ? erase(name) : { type: "flush", database: 0 };
+      return this.#chance(80) || hasOpenParts ? erase(name) : { type: "flush", database: 0 };
     return this.#decision(customer);
   }
 
