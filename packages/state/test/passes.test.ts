@@ -230,6 +230,17 @@ test("a pass that lapses frees an expired grant, also if credit was reserved aft
   expect([bench.end("early", 106), bench.invoice(), bench.credit]).toEqual(["ALLOWED", ["100 6 0"], 5]);
 });
 
+test("an expired grant pays for the job that it was kept for, also after another has run into debt", () => {
+  const bench = new PlanBench(file);
+  bench.use(100);
+  bench.grant("first", 9, bench.timeMs + 1_000);
+  bench.start("job", 9);
+  bench.tick(2_000);
+  bench.report("late", { step: "finish", total: { tokens: 4 }, atMs: bench.timeMs });
+  bench.end("job", 9);
+  expect([bench.invoice(), bench.credit]).toEqual([["100 9 4"], -4]);
+});
+
 test("a pass that was open at a flush leaves no reserve behind", () => {
   const bench = withPass();
   bench.run({ type: "flush", database: 0 });

@@ -67,7 +67,7 @@ function bookAllowance(account: Account, gauge: Gauge, beyond: Beyond, amount: n
   let paid = 0;
   if (credit !== undefined && terms.usesCredit) {
     const [drawn, portions] = oldestOf(reserve.portions, Math.min(rest, estimated));
-    const spendable = credit.value - beyond.floor - keptForOthers(account, credit, drawn);
+    const spendable = spendableOf(account, credit, beyond.floor, drawn);
     paid = Math.max(0, Math.min(rest, spendable, beyond.paidMax - beyond.paid.value));
     spend(account, credit, rest, drawn);
     beyond.reserve = { ...reserve, portions };
@@ -78,11 +78,17 @@ function bookAllowance(account: Account, gauge: Gauge, beyond: Beyond, amount: n
   account.add(beyond.debt, rest - paid);
 }
 
-/** Returns the part of the credit that ended grants keep for holds, and that these portions cannot spend. */
-function keptForOthers({ state: { counters } }: Account, { id }: Reading, drawn: readonly Portion[]): number {
-  if (id < 0 || counters.grants.lastClosed(id) === 0) return 0;
+/** Returns what the credit can pay: what ended grants keep for these portions, which no debt lessens, and its free rest. */
+function spendableOf(
+  { state: { counters } }: Account,
+  { id, value }: Reading,
+  floor: number,
+  drawn: readonly Portion[],
+): number {
+  if (id < 0 || counters.grants.lastClosed(id) === 0) return value - floor;
+  const kept = sumLeft(listGrants(counters.grants.get(id)), isClosed);
   const own = sumOf(drawn.filter(({ afterGrant }) => counters.grants.keepsClosed(id, afterGrant)));
-  return Math.max(0, sumLeft(listGrants(counters.grants.get(id)), isClosed) - own);
+  return Math.min(own, kept) + Math.max(0, value - floor - kept);
 }
 
 /** Takes from the credit, also below its minimum, where the next grant pays it first. */

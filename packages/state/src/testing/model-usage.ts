@@ -65,10 +65,13 @@ export function bookAllowance(
   let paid = 0n;
   if (terms.usesCredit && rest > 0n) {
     const [drawn, reserved] = oldest(of.reserved, least(rest, estimated));
-    const grants = spent(state.get(database, creditKey)?.grants ?? [], rest, drawn);
-    // What stays of a grant that has ended is there for other holds.
-    const ofOthers = grants.reduce((sum, { left, endedAt }) => (endedAt === undefined ? sum : sum + left), 0n);
-    paid = most(0n, least(rest, of.balance - ofOthers, terms.paidMax - of.used(".paid")));
+    const before = state.get(database, creditKey)?.grants ?? [];
+    const grants = spent(before, rest, drawn);
+    // What stays of a grant that has ended is there for other holds, and no debt takes from it.
+    const ended = (all: typeof before): bigint =>
+      all.reduce((sum, { left, endedAt }) => (endedAt === undefined ? sum : sum + left), 0n);
+    const spendable = ended(before) - ended(grants) + most(0n, of.balance - ended(before));
+    paid = most(0n, least(rest, spendable, terms.paidMax - of.used(".paid")));
     addTo(state, database, creditKey, -rest);
     state.setGrants(database, creditKey, grants);
     if (drawn.length > 0) putReserve(of, reserved);
