@@ -186,7 +186,7 @@ describe("a cancel", () => {
     bench.run(erase("api:{acme}"));
     bench.use(1);
     bench.report("job", { step: "cancel" });
-    expect(bench.credit).toBe(0);
+    expect([bench.invoice(), bench.credit]).toEqual([["1 0 0"], 0]);
   });
 });
 

@@ -117,15 +117,15 @@ export function undoAdmission(account: Account, gauge: Gauge, pass: Pass): void 
   const admitted = pass.limits.find((each) => each.limit === limit.number) as PassLimit;
   const exists = counter.id >= 0 || counter.period !== undefined;
   if (known === 0 || !exists || counter.endMs !== admitted.windowEndMs) return;
-  const takeBack = (reading: Reading, amount: number): number => {
-    const taken = Math.max(0, Math.min(amount, reading.value));
-    account.add(reading, -taken);
-    return taken;
-  };
-  takeBack(counter, beyond === undefined ? known : admitted.included);
-  if (beyond === undefined) return;
-  // The credit gets only what leaves the invoice, which an erasure may have emptied.
-  const refund =
-    takeBack(beyond.paid, admitted.paid) + takeBack(beyond.debt, known - admitted.included - admitted.paid);
-  if (beyond.credit !== undefined && admitted.usesCredit) account.add(beyond.credit, refund);
+  if (beyond === undefined) return account.add(counter, -Math.max(0, Math.min(known, counter.value)));
+  const { included, paid } = admitted;
+  const parts = [
+    [counter, included],
+    [beyond.paid, paid],
+    [beyond.debt, known - included - paid],
+  ] as const;
+  // An erasure or a flush has taken the amount off the invoice already.
+  if (parts.some(([part, amount]) => amount > Math.max(0, part.value))) return;
+  for (const [part, amount] of parts) account.add(part, -amount);
+  if (beyond.credit !== undefined && admitted.usesCredit) account.add(beyond.credit, known - included);
 }

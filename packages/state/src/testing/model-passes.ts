@@ -277,10 +277,10 @@ function undo(of: ModelLimit, pass: ModelPass): void {
   const known = amountIn(pass.known, of);
   const parts =
     of.limit.kind === "allowance" ? { "": included, ".paid": paid, ".debt": known - included - paid } : { "": known };
-  const billed = (): bigint => of.used(".paid") + of.used(".debt");
-  const before = billed();
+  const isErased = Object.entries(parts).some(([part, amount]) => amount > most(0n, of.used(part)));
+  if (isErased && of.limit.kind === "allowance") return;
   for (const [part, amount] of Object.entries(parts)) addToPart(of, part, -most(0n, least(amount, of.used(part))));
-  if (usesCredit) addTo(of.state, of.customer.database, of.creditKey, before - billed());
+  if (usesCredit) addTo(of.state, of.customer.database, of.creditKey, known - included);
 }
 
 /** A request that was canceled starts no window. */
