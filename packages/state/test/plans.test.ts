@@ -356,6 +356,13 @@ describe("5. A rate is a rule that any counter can have", () => {
   });
 });
 
+test("a retired plan loses a limit that has changed its kind", () => {
+  const bench = benchOf({ monthly, speed: { meter, max: 50 } });
+  bench.setPlan("pro");
+  bench.apply({ default: "free", plans: { free: { monthly, speed } } });
+  expect(Object.keys(bench.rows())).toEqual(["monthly"]);
+});
+
 describe("7. A limit that is not enforced", () => {
   test.each([session, { ...speed, burst: 50 }, { meter, included: 50, every: "period" }])(
     "counts, reports whom it would have refused and how often, and admits: %o",

@@ -173,6 +173,15 @@ describe("a rate", () => {
     expect([after(bench, 299, "r2"), after(bench, 1, "r2"), after(bench, 3_000, "r2")]).toEqual(["4", "3", null]);
   });
 
+  test.each([2_000, 9_000])("stops a prepared subtraction at the minimum after %d ms of draining", (ms) => {
+    const bench = withRule({ rate: perSecond(1), minimum: 0, maximum: 5 });
+    bench.run(add("r", 5));
+    bench.step(prepare(1, [add("r", -5)]));
+    bench.tick(ms);
+    bench.step(finish(1, true));
+    expect(Number(bench.get("r"))).toBe(0);
+  });
+
   test("excludes windows, ONLYUP, KEEP, grants and text", () => {
     const bench = withRule({ rate: perSecond(1), maximum: null });
     for (const other of [{ onlyUp: true }, { keep: 1 }, { window: firstUse(1_000) }])

@@ -11,6 +11,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
+import { afterSteps } from "../common/fold.ts";
 
 export function isOutside(value: Int64, minimum: Int64 | null, maximum: Int64 | null): boolean {
   return (minimum !== null && value < minimum) || (maximum !== null && value > maximum);
@@ -78,4 +79,16 @@ export function refusalOfEntry(
 ): ErrorCode | null {
   const rule = store.rules.find(database, key);
   return rule.rate !== null && typeof value === "object" ? "NOT_AN_INTEGER" : refusalOfNew(rule, value);
+}
+
+/** Returns where a reserved subtraction ends if a rate has drained some of what it would take: at the minimum. */
+export function minimumOfRate(
+  { counters }: State,
+  { database, key, delta }: KeyName & { readonly delta: Int64 },
+  value: Int64,
+): Int64 | undefined {
+  if (delta >= 0 || !counters.rules.hasRates) return undefined;
+  const { rate, minimum } = counters.rules.find(database, key);
+  if (rate === null || minimum === null || afterSteps(value, delta, 1) >= minimum) return undefined;
+  return value < minimum ? value : minimum;
 }

@@ -122,9 +122,13 @@ function bookOf(
   old: PlanBook | undefined,
   emptyPlans: readonly string[],
 ): PlanBook {
+  const limits = limitsAfter(old?.limits ?? [], all);
+  const numbers = new Map(limits.map(({ name, number }) => [name, number]));
+  // The counters of a limit follow its latest definition, so no plan can keep an earlier one.
+  const latest = new Set(numbers.values());
   const retired = (old?.plans ?? [])
     .filter(({ name, isRetired }) => !checked.plans.has(name) && !(isRetired && emptyPlans.includes(name)))
-    .map((plan) => ({ ...plan, isRetired: true }));
+    .map((plan) => ({ ...plan, isRetired: true, terms: plan.terms.filter(({ limit }) => latest.has(limit)) }));
   if (checked.plans.size + retired.length > planLimits.plansMax) {
     const advice = "remove plans in one step, and add the new ones in the next";
     throw badPlans(
@@ -132,8 +136,6 @@ function bookOf(
       `with the ${retired.length} removed ones, they are more than ${planLimits.plansMax}; ${advice}`,
     );
   }
-  const limits = limitsAfter(old?.limits ?? [], all);
-  const numbers = new Map(limits.map(({ name, number }) => [name, number]));
   const termsOf = (listed: readonly CheckedLimit[]): readonly PlanTerms[] =>
     listed.map(({ name, terms }) => ({ limit: numbers.get(name) as number, ...terms }));
   const listed = [...checked.plans].map(([name, each]) => ({ name, isRetired: false, terms: termsOf(each) }));

@@ -20,6 +20,7 @@ import {
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
+import { minimumOfRate } from "../access/bounds.ts";
 import { firstValueOf, valueOfNew } from "../access/first-value.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
@@ -101,7 +102,7 @@ export function planBooking(
   const conflict = refusalOfIntent(state, amount);
   if (isGone && delta === 0 && conflict === null) return { key, delta, counter, next: value, spent, past, unbooked };
   const isHeld = own !== undefined && hold.isOpen && excess === unbooked;
-  const drainedTo = isHeld && delta < 0 && conflict === null ? minimumOfRate(state, amount, value) : undefined;
+  const drainedTo = isHeld && conflict === null ? minimumOfRate(state, amount, value) : undefined;
   if (drainedTo !== undefined) return { key, delta, counter, next: drainedTo, spent, past, unbooked };
   if (hold.phase === "decided") {
     const next = counter < 0 ? valueOfNew(state, amount) : afterSteps(value, delta, 1);
@@ -116,14 +117,6 @@ export function planBooking(
   if (refusal !== null && !mayOverdraw(state, entry, amount, refusal))
     return refusalOfAmount(state, entry, amount, refusal);
   return { key, delta, counter, next: afterSteps(value, delta, 1), spent, past, unbooked };
-}
-
-/** Returns where a held subtraction ends if a rate has drained some of what it would take: at the minimum. */
-function minimumOfRate({ counters }: State, { database, key, delta }: Addition, value: Int64): Int64 | undefined {
-  if (!counters.rules.hasWindows) return undefined;
-  const { rate, minimum } = counters.rules.find(database, key);
-  if (rate === null || minimum === null || afterSteps(value, delta, 1) >= minimum) return undefined;
-  return value < minimum ? value : minimum;
 }
 
 interface Drawn extends Pick<Booking, "spent" | "past"> {

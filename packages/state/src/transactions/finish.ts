@@ -8,6 +8,7 @@ import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch, EntryChange, Reservation } from "@quipu/tables/transactions/branch";
+import { minimumOfRate } from "../access/bounds.ts";
 import { valueOfNew } from "../access/first-value.ts";
 import { redoEntries } from "../access/key-changes.ts";
 import { presentLock } from "../access/present-lock.ts";
@@ -117,9 +118,10 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     const present = found >= 0 && counters.isPresent(found);
     const id = present ? found : createCounter(state, database, key, 0, key.length, found);
     // Only additions were applied since the reservation, and they left room for this one.
-    const value = present
-      ? afterSteps(counters.value(id) as Int64, reservation.delta, 1)
-      : valueOfNew(state, reservation);
+    const before = present ? (counters.value(id) as Int64) : 0;
+    const value =
+      minimumOfRate(state, reservation, before) ??
+      (present ? afterSteps(before, reservation.delta, 1) : valueOfNew(state, reservation));
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
   }

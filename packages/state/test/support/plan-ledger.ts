@@ -24,6 +24,8 @@ interface Entry {
   readonly known: number;
   readonly periods: number;
   estimate: number;
+  /** The estimate whose amounts a flush has removed. Only a higher one is held again. */
+  flushed: number;
   used: number;
   /** It is certainly open until then. 0 if it has no hold. */
   untilMs: number;
@@ -90,6 +92,7 @@ export class Ledger {
       // A flush forgets the passes that hold nothing, and the others lose their amounts.
       if (entry.untilMs === 0) this.#entries.delete(id);
       entry.untilMs = 1;
+      entry.flushed = Math.max(entry.flushed, entry.estimate);
     }
   }
 
@@ -158,7 +161,7 @@ export class Ledger {
       isLate: request.type === "report",
       known: tokens?.known ?? 0,
       periods: this.#periods,
-      ...{ estimate: 0, used: 0, untilMs: 0, hasEnded: false, isCanceled: false },
+      ...{ estimate: 0, flushed: 0, used: 0, untilMs: 0, hasEnded: false, isCanceled: false },
     };
     this.#entries.set(id, entry);
     if (entry.untilMs <= machine.logTimeMs) entry.estimate = 0;
@@ -166,7 +169,8 @@ export class Ledger {
     const first = known === undefined ? entry.known : 0;
     this.#overruns += Math.max(0, more - Math.max(0, entry.estimate - entry.used)) + (entry.isLate ? first : 0);
     entry.used += more;
-    const grows = isAllowed && answer.isOpen && (tokens?.estimate ?? 0) > Math.max(entry.estimate, entry.used);
+    const allowed = Math.max(entry.estimate, entry.flushed, entry.used);
+    const grows = isAllowed && answer.isOpen && (tokens?.estimate ?? 0) > allowed;
     if (grows) entry.estimate = tokens?.estimate ?? 0;
     entry.untilMs = answer.isOpen ? machine.logTimeMs + request.lifetimeMs : 0;
     if (request.type === "admit") this.#checkAdmission(machine, request, entry, answer);
