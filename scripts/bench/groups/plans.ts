@@ -163,7 +163,7 @@ export async function benchmarkLargePlans({ scale }: BenchOptions): Promise<void
   const cluster = await startCluster(1);
   try {
     await signUp(cluster.ports, plansOf("known"), count);
-    const linesOfDecision = 7 + 5 * 10;
+    const linesOfDecision = 7 + 5 * 11;
     const admit = (at: number): string =>
       `Q.ADMIT api:{${customerOf(at)}} USE requests 1 USE tokens ${tokensUsed} PER key ${apiKeyOf(at)}\r\n`;
     await fill(cluster.port("n1"), count, admit, linesOfDecision);
