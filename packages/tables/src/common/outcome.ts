@@ -89,7 +89,8 @@ export function isZero(outcome: OutcomeValue | undefined): boolean {
 /** False if the outcome has an integer that does not fit into 64 bits. Such an outcome cannot be stored or sent. */
 export function isEncodable(outcome: OutcomeValue): boolean {
   if (outcome.type === "integer") return isInt64(outcome.value);
-  return outcome.type !== "array" || outcome.items.every(isEncodable);
+  if (outcome.type === "array") for (const item of outcome.items) if (!isEncodable(item)) return false;
+  return true;
 }
 
 /** Approximate size of a stored outcome: its byte strings, and a little for each item. */
@@ -97,7 +98,9 @@ export function outcomeBytes(outcome: OutcomeValue): number {
   if (outcome.type === "bytes") return itemBytes + outcome.value.length;
   if (outcome.type === "error" && outcome.detail !== undefined) return itemBytes + detailBytes(outcome.detail);
   if (outcome.type !== "array") return itemBytes;
-  return outcome.items.reduce((sum, item) => sum + outcomeBytes(item), itemBytes);
+  let sum = itemBytes;
+  for (const item of outcome.items) sum += item.type === "integer" ? itemBytes : outcomeBytes(item);
+  return sum;
 }
 
 function detailBytes(detail: ErrorDetail): number {

@@ -814,7 +814,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   costOf(id: number): number {
-    return this.isPresent(id) ? this.windows.costOf(id) : 1;
+    // A counter that drains is the most frequent to end, and its rule would need its customer's plan.
+    const drains = this.rules.inheritedBy(id, this.database(id), this.#table).rate !== null;
+    return this.isPresent(id) && !drains ? this.windows.costOf(id) : 1;
   }
 
   /** A tombstone with reservations stays until {@link KeyStore.reserve} removes the last one. */
