@@ -79,7 +79,7 @@ function decisionCommand(name: string): Operation {
     const verdict = verdictOf(items[verdictAt]);
     return verdict === undefined ? invalidReply : new RespDecision(verdict, items, isRepeated);
   };
-  return { ...operation(name, read), isPipelined: true, waitsForKeys: true, weight: 4 };
+  return { ...operation(name, read), isPipelined: true, waitsForKeys: true, weight: 32 };
 }
 
 const admitCommand = decisionCommand("Q.ADMIT");
