@@ -3,8 +3,12 @@ import { recordsOf } from "@quipu/backup";
 import { operationCodec, operationsOf, readableCommandsOf } from "@quipu/state";
 import { expect, test } from "vitest";
 import { readStoredRuns, replayRun, writeStoredRuns } from "./fuzz/stored-logs.ts";
+import { storedReleases } from "./release-data/files.ts";
 
 const runs = readStoredRuns();
+const released = storedReleases().flatMap((release) =>
+  readStoredRuns(release).map((run) => ({ ...run, name: `${run.name} of ${release}` })),
+);
 
 /**
  * The opcodes that the generated test does not get into a log: the delivery of warnings, the end of a user's sessions, the
@@ -12,7 +16,7 @@ const runs = readStoredRuns();
  */
 const neverLogged = [35, 36, 39, 69, 70, 71, 72, 73, 74, 75, 76, 86, 92, 95, 120];
 
-test.each(runs)("the commands of $name mean what they meant", (run) => {
+test.each([...runs, ...released])("the commands of $name mean what they meant", (run) => {
   replayRun(run, ({ machine, position }) => expect(machine.check.checkedUpTo).toBe(position));
 });
 

@@ -2,7 +2,7 @@
  * Logs of generated scenarios, with the state hash after each record. They are in the repository, so that a change of
  * what a command computes fails a test (docs/testing.md#stored-logs).
  */
-import { readFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 import { ChunkBuilder, recordsOf } from "@quipu/backup";
 import { ByteReader, ByteWriter, invariant, type Lsn, version } from "@quipu/core";
@@ -14,6 +14,7 @@ import { runScenario } from "./run.ts";
 import { session, startMs } from "./values.ts";
 
 const file = new URL("../../testdata/stored-logs.br", import.meta.url);
+const fileOfRelease = (release: string): URL => new URL(`releases/${release}/stored-logs.br`, file);
 
 /** The logs of a node that has run one scenario. */
 export interface StoredRun {
@@ -56,9 +57,15 @@ function typesIn(record: Uint8Array): readonly string[] {
   return readableCommandsOf(record).flatMap((command) => [command, ...operationsOf(command)].map(({ type }) => type));
 }
 
-export function readStoredRuns(): readonly StoredRun[] {
+/** Keeps the present logs as those of this version, which are never written again. */
+export function releaseStoredRuns(): void {
+  copyFileSync(file, fileOfRelease(version));
+}
+
+/** Returns the present runs, or those of a release. */
+export function readStoredRuns(release?: string): readonly StoredRun[] {
   const reader = new ByteReader();
-  reader.reset(brotliDecompressSync(readFileSync(file)));
+  reader.reset(brotliDecompressSync(readFileSync(release === undefined ? file : fileOfRelease(release))));
   const runs: StoredRun[] = [];
   while (reader.remaining > 0) {
     const head = JSON.parse(new TextDecoder().decode(reader.bytes())) as Omit<StoredRun, "logs">;

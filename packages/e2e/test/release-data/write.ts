@@ -10,7 +10,7 @@ import { CounterMachine, RestoreWriter } from "@quipu/state";
 import { delay } from "@quipu/testkit/delay";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { RawConnection, RawError, type RawReply } from "@quipu/testkit/raw-connection";
-import { readStoredRuns, replayRun } from "../fuzz/stored-logs.ts";
+import { readStoredRuns, releaseStoredRuns, replayRun } from "../fuzz/stored-logs.ts";
 import { type Expected, pack, parts, type StoredState, unpack, writeExpected } from "./files.ts";
 import {
   adminToken,
@@ -126,6 +126,7 @@ export async function writeReleaseData(scratch: string): Promise<number> {
     dump: await withPostgres(({ endpoints: [url = ""] }) => hashesOfDump(copy, url)),
   };
   writeExpected(version, { writtenAtMs: Date.now(), backup, tokens, hashes, replies });
+  releaseStoredRuns();
   return bytes;
 }
 
