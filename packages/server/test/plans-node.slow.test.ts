@@ -47,6 +47,10 @@ test("deciding needs the right to write the whole prefix, and changing a plan th
   expect(await admin("GET api:all:{:shared}")).toBe("14");
 });
 
+test("a request from the future is told so", async () => {
+  expect(await admin(`${admit} AT ${Date.now() * 1_000}`.replace("job", "early"))).toMatch(/^-ERR .*a day ahead/);
+});
+
 test("no other command can contain a decision, and no client can decide for the shared limits", async () => {
   const session = String([await admin("Q.SESSION")].flat()[0]);
   let batches = 0;

@@ -190,6 +190,7 @@ function planText({ problem, name: bytes }: Extract<ErrorDetail, { readonly type
     badAttribute: `the value of the attribute ${name} must be ${value}`,
     missingAttribute: `a limit counts per ${name}, so the request must give that attribute`,
     noCounter: `${name} belongs to a plan, but is not an integer; delete it`,
+    futureTime: "the time of the request is more than a day ahead of the server's clock; give Unix milliseconds",
     tooLarge: `${name} belongs to a plan, and has or holds more than a decision can count (4000000000000000)`,
   }[problem];
 }

@@ -19,6 +19,7 @@ import { markOf } from "../access/windows.ts";
 import { findHold } from "../holds/known-hold.ts";
 import type { Account, Reading } from "./account.ts";
 import { type Beyond, type Gauge, markOfPeriod } from "./gauge.ts";
+import { planFailure } from "./request.ts";
 import { meterOf } from "./usage.ts";
 
 export interface StoredPass {
@@ -52,7 +53,8 @@ export function endedPass(name: Uint8Array, { pass, endMs }: StoredPass): Outcom
 export function refusalOfAge({ limits, logTimeMs, clockMs }: State, bornAtMs: number | null): OutcomeValue | undefined {
   if (bornAtMs === null) return undefined;
   if (bornAtMs + limits.holdRetentionMs <= logTimeMs) return failure("IDEMPOTENCY_EXPIRED");
-  return bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs ? failure("INVALID_ARGUMENT") : undefined;
+  const isAhead = bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs;
+  return isAhead ? planFailure("INVALID_ARGUMENT", "futureTime", new Uint8Array(0)) : undefined;
 }
 
 /** About the most bytes that a limit adds to a pass and to the counters, besides its keys. */

@@ -36,6 +36,7 @@ const planProblems = [
   "missingAttribute",
   "noCounter",
   "tooLarge",
+  "futureTime",
 ] as const;
 export type PlanProblem = (typeof planProblems)[number];
 
