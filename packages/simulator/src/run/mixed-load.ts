@@ -124,9 +124,9 @@ export class MixedLoad implements Load {
       this.#run("opening", async () => {
         await workload.open?.();
         this.#open.push(workload);
-        // These open late, when faults leave the clients few turns.
-        const isLate = workload instanceof BookWorkload || workload instanceof PassWorkload;
-        if (isLate && !this.#isOver()) await workload.step();
+        // These wait for a change of the rules. Faults often delay that until the clients have stopped.
+        if ([BookWorkload, BudgetWorkload, PassWorkload].some((late) => workload instanceof late))
+          await workload.step();
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);
       if (workload instanceof ChannelWorkload)

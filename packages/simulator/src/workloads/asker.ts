@@ -183,9 +183,10 @@ export class Asker {
     return shards.size > 1;
   }
 
-  pause(usMax: number): Promise<void> {
+  /** Waits for `usMin`, and then for a random time of up to `usMax`. */
+  pause(usMax: number, usMin: number = 0): Promise<void> {
     const { scheduler, random } = this.#options;
-    return new Promise((resolve) => void scheduler.schedule(random.below(usMax) + 1, undefined, resolve));
+    return new Promise((resolve) => void scheduler.schedule(usMin + random.below(usMax) + 1, undefined, resolve));
   }
 
   async #ask(request: HandlerRequest, sender?: string): Promise<Answer> {

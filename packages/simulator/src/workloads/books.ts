@@ -98,6 +98,8 @@ export class BookWorkload implements MixedWorkload {
 
   async step(): Promise<void> {
     const { asker, random } = this.#options;
+    // Many runs have only one customer.
+    const hasVisit = this.#customers.length === 0 || random.chance(1, 3);
     const customer = this.#newCustomer();
     await Promise.all([this.#pay(customer), this.#meter(customer, "first")]);
     const job = random.chance(1, 2) ? `stream ${customer.tag}` : `stream ${customer.tag.slice(1, -1)}`;
@@ -111,7 +113,7 @@ export class BookWorkload implements MixedWorkload {
       later(() => this.#meter(customer, "second")),
       later(() => this.#changePeriod(customer)),
       later(() => this.#read(customer)),
-      random.chance(1, 3) && this.#outliveCounter(customer),
+      hasVisit && this.#outliveCounter(customer),
     ]);
     await this.#checkRefund(customer, revocation, first, used);
     await (random.chance(1, 3) ? this.#scan() : this.#read(customer));
@@ -221,7 +223,7 @@ export class BookWorkload implements MixedWorkload {
     const amounts = [bytesOf(usage.key), session.key].map((key) => ({ key, delta: 1 }));
     const terms = { lifetimeMs: 5_000, owner: null, upTo: false, spread: null };
     await asker.insist({ type: "hold", ...job, ...terms, amounts }, "HOLD_ENDED");
-    await asker.pause(2 * pauseUsMax);
+    await asker.pause(pauseUsMax, 150_000);
     usage.sent += 1;
     const settle = { type: "settle", ...job, amounts, counters: [], indexes: [], parts: 0 } as const;
     let outcome = await asker.askUntilKnown(`end of visit ${tag}`, settle);

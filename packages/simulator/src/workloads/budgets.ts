@@ -73,12 +73,14 @@ export class BudgetWorkload implements MixedWorkload {
     const grant = { type: "grant", ...named(customer.credit) } as const;
     const payment = { ...grant, id: bytesOf("paid"), amount: lasting, expiresAtMs: null };
     await asker.insist(payment);
-    const lifetimeMs = random.chance(1, 2) ? 200 : 800;
+    // Many runs have only one customer, so its first job has time to begin before the gift ends, and outlasts it.
+    const outlasts = number === 0;
+    const lifetimeMs = !outlasts && random.chance(1, 2) ? 200 : 800;
     const gift = { ...grant, id: bytesOf("gift"), amount: ending, expiresAtMs: this.#logTimeMs() + lifetimeMs };
     // A slow request may come after the end.
     await asker.insist(gift, "INVALID_ARGUMENT");
     const first = await this.#admit(`job ${name}a`, customer);
-    await asker.pause(2_000 * lifetimeMs);
+    await (outlasts ? asker.pause(retryUsMax, 1_000 * lifetimeMs) : asker.pause(2_000 * lifetimeMs));
     const { granted } = creditOf(await asker.insist({ type: "info", ...named(customer.credit) }));
     if (granted === estimate) effects.count("hold outlived its grant");
     const later = granted < ending ? "lasting" : "either";

@@ -53,6 +53,11 @@ const pauseUsMax = 250_000;
 const retryUsMax = 50_000;
 /** Ids are remembered for an hour. If log time leaps further, the shared limits cannot ask for what they have missed. */
 const rememberedMs = 50 * 60_000;
+/**
+ * Many runs have only one team, so two of its jobs have a fixed kind. The first, for which the limits have room, dies. The
+ * last reports without an admission.
+ */
+const firstKinds: Readonly<Record<number, number>> = { 0: 3, [2 * jobsOfCustomer - 1]: 1 };
 const sharedLimits: readonly string[] = ["provider", "seats", "pool"];
 
 type Amounts = Partial<Omit<Demand, "name">>;
@@ -63,6 +68,7 @@ export class PassWorkload implements MixedWorkload {
   readonly #teams: Team[] = [];
   /** The version of the plans that was sent last. 0 until the first is on every shard. */
   #version = 0;
+  #jobs = 0;
 
   constructor(options: WorkloadOptions, load: LoadOptions) {
     this.#options = options;
@@ -113,7 +119,8 @@ export class PassWorkload implements MixedWorkload {
     const name = `team${this.#teams.length}`;
     const team: Team = {
       name,
-      prefix: planPrefixes[random.chance(3, 4) ? 0 : 1],
+      // Many runs have only one team, so the first has shared limits.
+      prefix: planPrefixes[this.#teams.length === 0 || random.chance(2, 3) ? 0 : 1],
       sinceMs: this.#earliestMs,
       customers: [],
     };
@@ -136,7 +143,8 @@ export class PassWorkload implements MixedWorkload {
   async #serve(customer: Customer): Promise<void> {
     const { asker, random } = this.#options;
     const later = (action: () => Promise<void>): Promise<void> => asker.pause(2 * pauseUsMax).then(action);
-    if (random.chance(3, 4)) await this.#grant(customer, "first");
+    // Without credit no job is admitted, so the first team has some.
+    if (customer.team === this.#teams[0] || random.chance(2, 3)) await this.#grant(customer, "first");
     await Promise.all([
       ...Array.from({ length: jobsOfCustomer }, (_, at) =>
         at < jobsOfCustomer - 1 ? this.#job(customer) : later(() => this.#job(customer)),
@@ -184,7 +192,7 @@ export class PassWorkload implements MixedWorkload {
       openUntilMs: 0,
     };
     customer.passes.push(pass);
-    const kind = random.below(10);
+    const kind = firstKinds[this.#jobs++] ?? random.below(10);
     if (kind === 0) return await this.#admitWithoutId(pass);
     if (kind === 1) return await this.#useWithoutAdmission(pass);
     const [isCanceled, dies] = [kind === 2, kind === 3 || kind === 4];

@@ -57,6 +57,7 @@ export class ScriptWorkload implements MixedWorkload {
   readonly #load: LoadOptions;
   readonly #counters: Tally[];
   readonly #limiters: Limiter[] = [];
+  #turns = 0;
   #requests = 0;
   #costlyBatches = 0;
   #isMoving = false;
@@ -134,6 +135,10 @@ export class ScriptWorkload implements MixedWorkload {
 
   step(): Promise<void> {
     const { random } = this.#options;
+    // Beside other workloads there are few turns, so the rare ones come first.
+    const turn = this.#turns++;
+    if (turn === 0) return this.#exhaustLimiter();
+    if (turn === 1) return this.#callInBatch();
     if (random.chance(1, 4)) return this.#takeToken();
     if (this.#costlyBatches < costlyBatchesMax && random.chance(1, 20)) return this.#callInBatch();
     const draw = (): Tally => this.#counters[random.below(this.#counters.length)] as Tally;
@@ -190,18 +195,24 @@ export class ScriptWorkload implements MixedWorkload {
     }
   }
 
-  async #takeToken(): Promise<void> {
+  /** Takes all tokens at once, and then asks for another in a transaction. */
+  async #exhaustLimiter(): Promise<void> {
+    await Promise.all(Array.from({ length: tokens }, () => this.#takeToken()));
+    await this.#takeToken(true);
+  }
+
+  async #takeToken(isInTransaction: boolean = this.#options.random.chance(1, 2)): Promise<void> {
     if ((this.#limiters.at(-1)?.begun ?? Infinity) >= requestsPerLimiter)
       this.#limiters.push({ committed: 0, begun: 0, admitted: 0 });
     const number = this.#limiters.length - 1;
     const limiter = this.#limiters[number] as Limiter;
     limiter.begun += 1;
-    const { asker, random, effects } = this.#options;
+    const { asker, effects } = this.#options;
     // A token takes no whole number of nanoseconds.
     const rate = { maxBurst: tokens - 1, count: 3, periodSeconds: 3 * tokenSeconds + 1, quantity: 1 } as const;
     const take = { type: "throttle", ...named(`limiter ${number}`), ...rate } as const;
     const counted = transaction("all", [take, { type: "add", ...named(`served ${number}`), delta: 1 }]);
-    const command = random.chance(1, 2) ? take : counted;
+    const command = isInTransaction ? counted : take;
     const reply = await asker.askUntilKnown(`take${this.#requests++}`, command);
     if (command === counted && outcomeText(reply) === "e:OUT_OF_BOUNDS")
       return effects.count("transaction refused by a bucket");
