@@ -136,7 +136,8 @@ export class PassWorkload implements MixedWorkload {
       });
     await Promise.all([
       ...team.customers.map((customer) => this.#serve(customer)),
-      random.chance(1, 8) && this.#apply(++this.#version).then(() => effects.count("plans changed under passes")),
+      random.chance(1, this.#teams.length === 1 ? 3 : 8) &&
+        this.#apply(++this.#version).then(() => effects.count("plans changed under passes")),
     ]);
   }
 

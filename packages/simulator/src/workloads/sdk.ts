@@ -125,6 +125,7 @@ export class SdkWorkload implements MixedWorkload {
   /** All connection attempts and calls so far. None of them rejects. */
   readonly #begun: Promise<void>[] = [];
   #ids = 0;
+  #turns = 0;
 
   constructor(options: WorkloadOptions, load: LoadOptions) {
     this.#options = options;
@@ -200,6 +201,10 @@ export class SdkWorkload implements MixedWorkload {
     const calls = [...this.#clients.values()].flatMap((client) =>
       Array.from({ length: 1 + random.below(callsMax) }, () => this.#track(this.#call(client))),
     );
+    // Beside other workloads there are few turns, so the first ones have jobs that can share a request.
+    if (this.#turns++ < 2)
+      for (const client of this.#clients.values())
+        calls.push(...[0, 1].map((at) => this.#track(this.#runJob(client, at))));
     await Promise.race([Promise.all(calls), asker.pause(turnUsMax)]);
   }
 
