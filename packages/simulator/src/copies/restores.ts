@@ -94,16 +94,19 @@ export class Restores {
     const random = this.#random;
     const { clock } = new SpareMachine(this.#options, random);
     const made: MadeBackup[] = [];
-    epilogue.add("backups", async () => {
-      const hardestFirst = made.toSorted((left, right) => right.lateFinishes - left.lateFinishes);
-      for (const { id, files, least, most } of hardestFirst.slice(0, restoresMax)) {
+    // Each restore is a task with its own time limit: its node may need a minute to trust its clock.
+    for (let at = 0; at < restoresMax; at++) {
+      epilogue.add("the restore of a backup", async () => {
+        const backup = made.toSorted((left, right) => right.lateFinishes - left.lateFinishes)[at];
+        if (backup === undefined) return;
+        const { id, files, least, most } = backup;
         await this.#restore(files, { backup: id }, false, async (machine, node) => {
           bank.checkBalances(await machine.read(node, bank.accounts), least, most, `the restored backup ${id}`);
           effects.count("backup restored");
         });
         for (const [name, bytes] of files) this.#backups.set(name, bytes);
-      }
-    });
+      });
+    }
     await copyRepeatedly(this.#options, bank, async () => {
       const { least } = bank;
       const files: Files = new Map();
