@@ -137,7 +137,7 @@ export class ScriptWorkload implements MixedWorkload {
     const { random } = this.#options;
     // Beside other workloads there are few turns, so the rare ones come first.
     const turn = this.#turns++;
-    if (turn === 0) return this.#exhaustLimiter();
+    if (turn === 0) return Promise.all([this.#exhaustLimiter(), this.#callInBatch()]).then(() => undefined);
     if (turn === 1) return this.#callInBatch();
     if (random.chance(1, 4)) return this.#takeToken();
     if (this.#costlyBatches < costlyBatchesMax && random.chance(1, 20)) return this.#callInBatch();
