@@ -4,7 +4,7 @@
  */
 import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
-import { connect } from "quipudb-client";
+import { connect, type Pass, QuipuError } from "quipudb-client";
 import { type Delivery, type Ending, estimateTokens, type Job, lapseMs, type Order, timeoutMs } from "./jobs.ts";
 
 const quipu = await connect(process.argv[2] ?? "", { requestTimeoutMs: timeoutMs });
@@ -15,9 +15,19 @@ const connected = new Set<string>();
 /** A write to a pipe is synchronous, so a killed worker has never counted more than its caller gets. */
 const deliver = (delivery: Delivery): void => void process.stdout.write(`${JSON.stringify(delivery)}\n`);
 
-async function stream({ id, customer, chunks }: Job): Promise<Ending> {
+/** With an id of its own, a request whose fate is in doubt after a failover has to be repeated. */
+async function admit(customer: string, id: string): Promise<Pass> {
   const options = { id, estimate: { tokens: estimateTokens }, forMs: lapseMs, timeoutMs };
-  const pass = await api.admit(customer, { requests: 1 }, options);
+  try {
+    return await api.admit(customer, { requests: 1 }, options);
+  } catch (error) {
+    if (error instanceof QuipuError && error.code === "INDOUBT") return await admit(customer, id);
+    throw error;
+  }
+}
+
+async function stream({ id, customer, chunks }: Job): Promise<Ending> {
+  const pass = await admit(customer, id);
   if (pass.outage !== undefined) throw pass.outage;
   if (!pass.allowed) return pass.status === 402 ? "unpaid" : "limited";
   try {
