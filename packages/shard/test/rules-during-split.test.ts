@@ -1,5 +1,5 @@
 /** A rule is set while the shard is split: counters that leave it before they are searched are found too. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { ShardMap, SlotSet } from "@quipu/routing";
 import {
   changeRules,
@@ -159,4 +159,23 @@ test("a change of rules builds on those that only a later shard has", async () =
     await submit(replica, { type: "adoptRules", database: null, list: { version: 2, rules: [older] } });
   await changeRules({ replica: router, clock }, { database: 0, change: (rules) => [...rules, newer], force: true });
   expect(replicas.map(({ machine }) => machine.rules.list.rules.length)).toEqual([2, 2]);
+});
+
+test("rules reach all shards if the log's queue has room for only one copy at a time", async () => {
+  const { router, clock, replicas, divide } = await splittingShard();
+  divide();
+  let isFull = false;
+  for (const replica of replicas) {
+    const submitNow = replica.submit.bind(replica);
+    replica.submit = (caller, tag, request: HandlerRequest): void => {
+      if (request.type !== "write" || request.command.type !== "adoptRules") return submitNow(caller, tag, request);
+      if (isFull) return queueMicrotask(() => (caller.fail(tag, new QuipuError("OVERLOADED", "full")), caller.flush()));
+      isFull = true;
+      queueMicrotask(() => (isFull = false));
+      submitNow(caller, tag, request);
+    };
+  }
+  await changeRules({ replica: router, clock }, { database: 0, change: () => list.rules, force: true });
+  for (const { machine } of replicas)
+    expect(machine.rules).toMatchObject({ areWindowsSettled: true, list: { version: 1 } });
 });

@@ -80,7 +80,7 @@ import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
 import { isSmallRead, type PipelineKind, SharedPipeline } from "./shared-pipeline.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
-import { type CoverageOf, type Spread, spreadCovered } from "./whole-operations.ts";
+import { type CoverageOf, type Spread, spread, spreadCovered } from "./whole-operations.ts";
 
 /**
  * Submits an operation to a shard, after the caller's earlier commands. `SubmitRead` does so for a read without an
@@ -719,7 +719,13 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   #spreadOf({ client }: Caller, operation: DatabaseOperation): Spread {
     const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
-    return spreadCovered(this.#presentMap(), this.#options.coverageOf?.(client), operation, sizeOf);
+    const map = this.#presentMap();
+    if (operation.type !== "adoptRules")
+      return spreadCovered(map, this.#options.coverageOf?.(client), operation, sizeOf);
+    // The copies for all shards may not fit into the log's queue together, so a retry leaves out those that have the rules.
+    const { version } = operation.list;
+    const lacking = map.shards.filter((shard) => (this.#handlers[shard]?.machine?.rules.list.version ?? 0) < version);
+    return spread(map, lacking.length > 0 ? lacking : [0], operation, sizeOf);
   }
 
   /** Returns the number of keys as this node knows it: good enough to guess how many shards a SCAN needs. */
