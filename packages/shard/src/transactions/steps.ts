@@ -83,6 +83,9 @@ function resultOf(outcome: OutcomeValue): StepResult {
  */
 const turnMsMax = 40;
 
+/** The longest pause before a step is sent again to a shard that is overloaded. */
+const overloadPauseMsMax = 1_000;
+
 export class Steps {
   readonly #shards: ShardSet;
   readonly #clock: Clock;
@@ -262,12 +265,16 @@ export class Steps {
 
   /** Repeats a step until it is answered, the time is up, or the shard was split. */
   async #repeat(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
-    for (;;) {
+    for (let pauseMs = this.#repeatMs; ;) {
       const result = await this.send(slot, step);
       if (isReturned(result)) return result;
       if ((result.type !== "lost" && result.type !== "failed") || isTooLong(result)) return result;
-      if (this.#isClosed || this.#clock.monotonicMs() + this.#repeatMs > untilMs) return result;
-      await this.pause(this.#repeatMs);
+      const leftMs = untilMs - this.#clock.monotonicMs();
+      if (this.#isClosed || leftMs < this.#repeatMs) return result;
+      await this.pause(Math.min(pauseMs, leftMs));
+      // At a fixed pace, the repetitions of many transactions would keep a full queue full.
+      const isFull = result.type === "lost" && result.error.code === "OVERLOADED";
+      pauseMs = isFull ? Math.min(2 * pauseMs, overloadPauseMsMax) : this.#repeatMs;
     }
   }
 
