@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
-# and the tools that build and check the Python package.
+# FastAPI and Uvicorn, for the middleware; and the tools that build and check the Python package.
 # If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck and Ruff, into the user's cache.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
@@ -43,6 +43,8 @@ declare -A program_of=(
   [swift-object]=/usr/bin/swift-object-server
   [chromium]=/usr/bin/chromium
   [python3-redis]=/usr/lib/python3/dist-packages/redis/__init__.py
+  [python3-fastapi]=/usr/lib/python3/dist-packages/fastapi
+  [python3-uvicorn]=/usr/lib/python3/dist-packages/uvicorn
   [python3-pip]=/usr/lib/python3/dist-packages/pip
   [python3-setuptools]=/usr/lib/python3/dist-packages/setuptools
   [python3-wheel]=/usr/lib/python3/dist-packages/wheel

@@ -1,6 +1,7 @@
 /** The TypeScript SDK: sessions, batches, exact counts through reconnects. */
 export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
 export type {
+  DecisionProblem,
   LimitDefinition,
   PlanAmount,
   PlanChange,
@@ -51,6 +52,9 @@ export type { Hash } from "./hash.ts";
 export type { HistoryOptions } from "./history.ts";
 export type { Amounts, Hold, HoldOptions } from "./hold.ts";
 export type { LeadOptions, Lock, LockOptions } from "./lock.ts";
+export { type HonoContext, honoLimiter } from "./middleware/hono.ts";
+export type { LimiterOptions } from "./middleware/limiter.ts";
+export { expressLimiter, fastifyLimiter } from "./middleware/node-http.ts";
 export type { Attributes, LimitState, MeterAmounts } from "./passes/decision.ts";
 export type { AdmitOptions } from "./passes/keeper.ts";
 export type { Pass } from "./passes/pass.ts";

@@ -1,5 +1,6 @@
 """The Python client for Quipu. Use `Quipu` in blocking code, and `AsyncQuipu` with asyncio."""
 
+from ._asgi import ASGILimiter, header
 from ._blocking import Hold, Pass, PlanCustomer, Plans, Quipu
 from ._client import AsyncQuipu
 from ._decision import Decision, Limit
@@ -40,6 +41,7 @@ from ._results import (
 )
 
 __all__ = [
+    "ASGILimiter",
     "AsyncHold",
     "AsyncPass",
     "AsyncPlanCustomer",
@@ -78,4 +80,5 @@ __all__ = [
     "Usage",
     "Window",
     "WrongCluster",
+    "header",
 ]

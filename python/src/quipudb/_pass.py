@@ -91,7 +91,10 @@ class BasePass:
 
     @property
     def must_stop(self) -> bool:
-        """True once a quota or credit is used up, or usage cannot be booked. Never for a rate or an outage."""
+        """True once a quota or credit is used up, usage cannot be booked, or middleware has lost the caller.
+
+        Never for a rate or an outage.
+        """
         return self._state.stop is not None
 
     @property
@@ -134,9 +137,17 @@ class AsyncPass(BasePass):
     async def __aexit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
         if kind is None or issubclass(kind, Exception):
             await self.finish()
-        elif self._end({}):
+        else:
             # A task that is cancelled, a generator that is closed or a program that is interrupted must not wait.
+            self._finish_later()
+
+    def _finish_later(self) -> None:
+        if self._end({}):
             self._client._keeper.release(self._state)
+
+    def _stop(self, reason: QuipuError) -> None:
+        with self._client._keeper.lock:
+            self._state.stop = self._state.stop or reason
 
     async def finish(self, totals: Mapping[str, int] | None = None, *, timeout: float | None = None) -> None:
         """Books the usage, and gives back the slots and the rest of the estimates. `totals` include what `use` got.

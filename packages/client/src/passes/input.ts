@@ -86,12 +86,14 @@ function fewNamesOf(record: object, place: string): readonly string[] {
 /** Printable ASCII without braces and colons: nearly all values, in one pass. */
 const plainValue = /^[ -9;-z|~]{1,128}$/;
 
-function isValue(value: string): boolean {
+export function isValue(value: string): boolean {
   return typeof value === "string" && (plainValue.test(value) || (fits(value, valueBytesMax) && !/[{}:]/.test(value)));
 }
 
+export const valueRule: string = `a text of 1 to ${valueBytesMax} bytes, without {, } or :`;
+
 function notAValue(place: string): QuipuError {
-  return invalid(`${place} must be a text of 1 to ${valueBytesMax} bytes, without {, } or :`);
+  return invalid(`${place} must be ${valueRule}`);
 }
 
 /** UTF-8 would turn all lone surrogates into one character, and so two customers into one. */

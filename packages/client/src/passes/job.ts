@@ -36,6 +36,8 @@ export interface JobOwner {
   send(job: Job): void;
   /** Returns `admission` with a new id and the present time. */
   renamed(admission: Admission): Admission;
+  /** See {@link Job.sequel}. */
+  sequelOf(job: Job): Job;
   dropped(pass: UnbookedPass, care: Care): void;
 }
 
@@ -111,6 +113,11 @@ export class Job {
 
   get isCancellation(): boolean {
     return this.#ending === "CANCEL";
+  }
+
+  /** Returns a job for usage after the end of this one. It is late usage under a new id, and ends by itself. */
+  sequel(): Job {
+    return this.#owner.sequelOf(this);
   }
 
   /** Counts usage. @throws QuipuError INVALID_ARGUMENT */

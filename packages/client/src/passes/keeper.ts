@@ -64,6 +64,9 @@ const dayMs = 86_400_000;
 
 const tickMs = 250;
 
+/** The time for which usage after the end of a pass is collected under one id. */
+const sequelMs = 1000;
+
 /** The most passes that wait for their first report, and the most cancellations. Each takes about a kilobyte. */
 export const backlogMax = 65_536;
 
@@ -321,6 +324,14 @@ export class PassKeeper implements JobOwner {
     return { ...admission, id: this.#newId(), atMs: this.#ports.serverTimeMs(this.#ports.clock.monotonicMs()) };
   }
 
+  sequelOf({ admission, care }: Job): Job {
+    const { clock } = this.#ports;
+    const later = { ...this.renamed(admission), use: noPairs, estimate: noPairs };
+    const job = new Job(this, later, care, "unsent", clock.monotonicMs());
+    clock.setTimer(sequelMs, () => void (job.isEnding || job.endUnheard("FINISH")));
+    return job;
+  }
+
   #newId(): string {
     this.#idStart ??= `${this.#ports.uniqueId().replaceAll("-", "").slice(-idStartLength)}-`;
     return this.#idStart + (this.#ids++).toString(36);
@@ -401,7 +412,7 @@ function doubtError({ id }: Admission, cause?: QuipuError): QuipuError {
   return new QuipuError("INDOUBT", text, { cause });
 }
 
-function checkAdmitOptions(options: AdmitOptions): void {
+export function checkAdmitOptions(options: AdmitOptions): void {
   checkOptions(options, admitOptions);
   const { id, ifUnavailable, forMs, idleMs, timeoutMs, signal } = options;
   if (id !== undefined) checkId(id);

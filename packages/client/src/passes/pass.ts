@@ -1,6 +1,13 @@
 /** A pass, as applications use it: the answer to an admission, and the handle of the work that it has admitted. */
 /// <reference lib="esnext.disposable" preserve="true" />
-import { decisionHeaders, decisionProblem, decisionStatus, QuipuError, type Verdict } from "@quipu/core";
+import {
+  type DecisionProblem,
+  decisionHeaders,
+  decisionProblem,
+  decisionStatus,
+  QuipuError,
+  type Verdict,
+} from "@quipu/core";
 import type { Admission, Decision, LimitState, MeterAmounts } from "./decision.ts";
 import { checkedAmount, invalid, namesOf } from "./input.ts";
 import type { Job } from "./job.ts";
@@ -22,6 +29,8 @@ export class Pass implements AsyncDisposable {
   readonly #job: Job | undefined;
   #signal: AbortSignal | undefined = undefined;
   #ended: Promise<void> | undefined = undefined;
+  /** Set once middleware has finished the pass: the job that takes further usage, unless it is ending. */
+  #sequel: Job | undefined = undefined;
 
   /** Use {@link Plans.admit}. */
   constructor(admission: Admission, decision: Decision, job: Job | undefined, outage?: QuipuError) {
@@ -70,9 +79,14 @@ export class Pass implements AsyncDisposable {
     return decisionHeaders(this.#decision);
   }
 
+  /** The body of a refusal, whose media type is `application/problem+json`. Undefined if the request is allowed. */
+  get problem(): DecisionProblem | undefined {
+    return decisionProblem(this.#decision);
+  }
+
   /**
    * Aborts when the work should stop: it has used all that its quotas and credit allow (the reason has the code
-   * OUT_OF_BOUNDS), or no more usage can be booked. Rates and outages never abort it.
+   * OUT_OF_BOUNDS), no more usage can be booked, or middleware has lost the caller. Rates and outages never abort it.
    */
   get signal(): AbortSignal {
     if (this.#signal !== undefined) return this.#signal;
@@ -86,8 +100,7 @@ export class Pass implements AsyncDisposable {
 
   /** Returns the response to a refused request, with all headers and a problem document. If allowed, it has no body. */
   response(): Response {
-    const { status, headers } = this;
-    const problem = decisionProblem(this.#decision);
+    const { status, headers, problem } = this;
     if (problem === undefined) return new Response(null, { status, headers });
     headers["Content-Type"] = "application/problem+json";
     return new Response(JSON.stringify(problem), { status, headers });
@@ -98,7 +111,8 @@ export class Pass implements AsyncDisposable {
    * @throws QuipuError INVALID_ARGUMENT (a bad name or amount; the other amounts count), HOLD_ENDED (after `finish`)
    */
   use(amounts: MeterAmounts): void {
-    const job = this.#job;
+    if (this.#sequel?.isEnding === true) this.#sequel = this.#sequel.sequel();
+    const job = this.#sequel ?? this.#job;
     if (job === undefined) throw invalid(`the pass was refused (${this.verdict}): check pass.allowed before the work`);
     if (job.isEnding) throw new QuipuError("HOLD_ENDED", "the pass is finished, so this usage is not booked");
     let failure: unknown;
@@ -130,6 +144,21 @@ export class Pass implements AsyncDisposable {
    */
   detach(): Promise<void> {
     return (this.#ended ??= this.#job?.end("LEAVE") ?? done);
+  }
+
+  /**
+   * @internal Finishes the pass for middleware, unless the handler has ended it. The handler may still be at work, so
+   * later usage is booked too.
+   */
+  endWithResponse(isComplete: boolean): void {
+    const job = this.#job;
+    if (job === undefined || this.#ended !== undefined) return;
+    // First, so that a listener can still count the usage so far.
+    if (!isComplete) job.stop(new QuipuError("CANCELED", "the response was cut off"));
+    if (job.isEnding) return;
+    this.#ended = done;
+    this.#sequel = job;
+    job.endUnheard("FINISH");
   }
 
   [Symbol.asyncDispose](): Promise<void> {

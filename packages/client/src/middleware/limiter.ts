@@ -1,0 +1,107 @@
+/** The part of middleware that is the same in every framework: it turns a request into a pass, or into its refusal. */
+import { checkOptions, type OptionNames } from "@quipu/core";
+import type { MeterAmounts } from "../passes/decision.ts";
+import { invalid, isValue, valueRule } from "../passes/input.ts";
+import { type AdmitOptions, checkAdmitOptions } from "../passes/keeper.ts";
+import type { Pass } from "../passes/pass.ts";
+import type { Plans } from "../plans.ts";
+
+/** A header as frameworks return it. Only a single text is accepted. */
+type RequestText = string | readonly string[] | null | undefined;
+
+type OfRequest<Request, Value> = (request: Request) => Value | Promise<Value>;
+
+/** `Request` is the framework's request, or Hono's context. */
+export interface LimiterOptions<Request> extends Pick<
+  AdmitOptions,
+  "timeoutMs" | "ifUnavailable" | "forMs" | "idleMs"
+> {
+  /** Returns the customer that your authentication has found. Without one, the request gets 401. */
+  readonly customer: OfRequest<Request, RequestText>;
+  /** The amounts that are booked at once. Default: `{ requests: 1 }`. */
+  readonly use?: MeterAmounts | OfRequest<Request, MeterAmounts>;
+  /** What the handler is expected to use. It counts the real usage with {@link Pass.use}. */
+  readonly estimate?: MeterAmounts | OfRequest<Request, MeterAmounts>;
+  /** Returns the attributes that limits name with `per`. If one is missing, the request gets 400. */
+  readonly per?: OfRequest<Request, Readonly<Record<string, RequestText>>>;
+  /** Returns true for a request that has no limits and no pass, such as a health check. */
+  readonly skip?: OfRequest<Request, boolean>;
+}
+
+const limiterOptions: OptionNames<LimiterOptions<never>> = {
+  customer: true,
+  use: true,
+  estimate: true,
+  per: true,
+  skip: true,
+  timeoutMs: true,
+  ifUnavailable: true,
+  forMs: true,
+  idleMs: true,
+};
+
+/** The response to a request that must not reach its handler. */
+export interface Refusal {
+  readonly status: number;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: string;
+}
+
+/** Has neither field for a request that is skipped. */
+export interface Judgment {
+  readonly pass?: Pass;
+  readonly refusal?: Refusal;
+}
+
+/** Rejects for a mistake of the application, such as an unknown meter. */
+export type Limiter<Request> = (request: Request) => Promise<Judgment>;
+
+const oneRequest: MeterAmounts = { requests: 1 };
+const noAmounts: MeterAmounts = {};
+
+/** @throws QuipuError INVALID_ARGUMENT */
+export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request>): Limiter<Request> {
+  if (typeof (plans as Partial<Plans> | undefined)?.admit !== "function")
+    throw invalid("the first argument of a limiter must be client.plans()");
+  checkOptions(options, limiterOptions);
+  const { customer, use = oneRequest, estimate = noAmounts, per, skip, ...terms } = options;
+  for (const [name, value] of Object.entries({ customer, ...(per && { per }), ...(skip && { skip }) }))
+    if (typeof value !== "function") throw invalid(`${name} must be a function of the request`);
+  checkAdmitOptions(terms);
+  return async (request) => {
+    if (skip !== undefined && (await skip(request)) === true) return {};
+    const name = (await customer(request)) ?? "";
+    if (name === "") return problem(401, "Unauthorized", "The request names no customer.");
+    if (!isSingle(name)) return badValue("The customer");
+    const attributes: Record<string, string> = {};
+    for (const [attribute, value] of Object.entries((await per?.(request)) ?? {})) {
+      if (!isSingle(value)) return badValue(`The ${attribute}`);
+      attributes[attribute] = value;
+    }
+    const pass = await plans.admit(name, typeof use === "function" ? await use(request) : use, {
+      per: attributes,
+      estimate: typeof estimate === "function" ? await estimate(request) : estimate,
+      ...terms,
+    });
+    return pass.allowed ? { pass } : refusal(pass.status, pass.headers, pass.problem as object);
+  };
+}
+
+/** Servers join the values of a repeated header with commas. As a name, each such list would have limits of its own. */
+function isSingle(value: RequestText): value is string {
+  return isValue(value as string) && !(value as string).includes(",");
+}
+
+/** It does not quote the value, which may be an API key. */
+function badValue(subject: string): Judgment {
+  return problem(400, "Bad Request", `${subject} must be given once, as ${valueRule}, and without a comma.`);
+}
+
+function problem(status: number, title: string, detail: string): Judgment {
+  return refusal(status, {}, { type: "about:blank", title, status, detail });
+}
+
+function refusal(status: number, headers: Readonly<Record<string, string>>, document: object): Judgment {
+  const all = { ...headers, "Content-Type": "application/problem+json" };
+  return { refusal: { status, headers: all, body: JSON.stringify(document) } };
+}
