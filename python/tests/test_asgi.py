@@ -6,7 +6,7 @@ import unittest
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quipudb import ASGILimiter, AsyncPass, AsyncQuipu, QuipuError, header
+from quipudb import ASGILimiter, AsyncPass, AsyncQuipu, HoldEnded, QuipuError, header
 from quipudb._asgi import Message, Receive, Scope, Send
 from test_client import ADDRESS, LOST, Proxy
 from test_plans import FILE, api, booked, has_left, new_customer, wait_until
@@ -99,6 +99,33 @@ class Middleware(unittest.IsolatedAsyncioTestCase):
 
         await self.get(go_on)
         await self.settled(3, 9)
+
+    async def test_books_what_is_used_after_the_application_returns(self) -> None:
+        kept: list[AsyncPass] = []
+
+        async def keep(admitted: AsyncPass, _: Receive) -> None:
+            admitted.use({"tokens": 1})
+            kept.append(admitted)
+
+        await self.get(keep)
+        for total in (51, 101):
+            kept[0].use({"tokens": 20})
+            kept[0].use({"tokens": 30})
+            await self.settled(1, total)
+
+        async def finish(admitted: AsyncPass, _: Receive) -> None:
+            await admitted.finish()
+            admitted.use({"tokens": 1})
+
+        with self.assertRaises(HoldEnded):
+            await self.get(finish)
+
+    async def test_takes_missing_amounts_for_a_mistake(self) -> None:
+        for option in ("use", "estimate"):
+            nothing: dict[str, Any] = {option: lambda _: None}
+            with self.assertRaises(TypeError):
+                await self.get(**nothing)
+        self.assertEqual(self.calls, 0)
 
     async def test_lets_no_request_in_without_one_valid_customer(self) -> None:
         self.assertEqual([(await self.get(names=[]))[0], (await self.get(names=[""]))[0]], [401, 401])

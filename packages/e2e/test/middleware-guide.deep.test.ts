@@ -18,13 +18,40 @@ const page = readFileSync(path.join(repository, "docs/guides/middleware.md"), "u
 const timeout = 120_000;
 const save = (name: string, text: string): void => writeFileSync(path.join(directory, name), text);
 
+/** Other places where applications put middleware. They only have to compile. */
+const placements = `
+import express from "express";
+import Fastify, { type FastifyRequest } from "fastify";
+import { type Context, Hono } from "hono";
+import { expressLimiter, fastifyLimiter, honoLimiter, type Pass, type Plans } from "quipudb-client";
+declare const api: Plans;
+
+const forExpress = expressLimiter(api, { customer: (req: express.Request) => req.get("X-Customer") });
+express().post("/:id", forExpress, (req, res) => res.locals.pass.use({ tokens: req.params.id.length }));
+express.Router().use("/v1", express.json(), forExpress);
+
+const forFastify = fastifyLimiter(api, { customer: (req: FastifyRequest) => req.headers["x-customer"] });
+Fastify().addHook("preHandler", forFastify);
+Fastify().post<{ Body: { text: string } }>("/", { preHandler: [forFastify] }, async (req, reply) => reply.send(req.body.text));
+Fastify().get("/", { onRequest: forFastify }, async (req) => req.url);
+Fastify({ http2: true }).addHook("onRequest", fastifyLimiter(api, { customer: () => "acme" }));
+
+type Env = { Variables: { pass: Pass; user: string } };
+const forHono = honoLimiter(api, { customer: (c: Context<Env>) => c.get("user") });
+new Hono<Env>().use("/v1/*", forHono).get("/:id", forHono, (c) => c.text(c.get("pass").id + c.req.param("id")));
+new Hono().use(honoLimiter(api, { customer: (c: Context) => c.req.header("X-Customer") }));
+type WithoutPass = { Variables: { user: string } };
+new Hono<WithoutPass>().use(honoLimiter(api, { customer: (c: Context<WithoutPass>) => c.get("user") }));
+`;
+
 beforeAll(async () => {
   symlinkSync(path.join(repository, "node_modules"), path.join(directory, "node_modules"));
   save("plans.yaml", blocksIn(page, "yaml").join(""));
   save("3.py", blocksIn(page, "python").join(""));
   blocksIn(page, "ts").forEach((block, at) => save(`${at}.mts`, block));
+  save("placements.mts", placements);
   const strict = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022", "--types", "node"];
-  await promisify(execFile)("node_modules/.bin/tsc", [...strict, "0.mts", "1.mts", "2.mts"], { cwd: directory }).catch(
+  await promisify(execFile)("node_modules/.bin/tsc", [...strict, "0.mts", "1.mts", "2.mts", "placements.mts"], { cwd: directory }).catch(
     ({ stdout }: { stdout: string }) => Promise.reject(new Error(stdout)),
   );
 }, timeout);

@@ -1,7 +1,8 @@
 /** The same requests through the middleware of Express, Fastify and Hono, over real connections. */
 import { once } from "node:events";
 import type { Server } from "node:http";
-import { type AddressInfo, connect as connectSocket } from "node:net";
+import { connect as connectHttp2 } from "node:http2";
+import { type AddressInfo, connect as connectSocket, type Socket } from "node:net";
 import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { createAdaptorServer } from "@hono/node-server";
@@ -43,6 +44,7 @@ const honoWith =
     const app = new Hono<{ Variables: { pass: Pass } }>();
     type Context = Parameters<Parameters<typeof app.onError>[0]>[1];
     const options = optionsOf((context: Context) => (name) => context.req.header(name), more);
+    app.use((context, next) => (context.header("X-Earlier", "1"), next()));
     app.use(honoLimiter(api, options)).onError((_error, context) => context.text("failed", 500));
     app.get("/", async (context) => {
       const body = await handler(context.get("pass"));
@@ -106,40 +108,46 @@ function newGate() {
   return { opened: new Promise<void>((resolve) => (open = resolve)), open };
 }
 
-describe.each(Object.entries(frameworks))("%s", (name, serve) => {
-  async function setUp(handle: Handler, more: Options = {}) {
-    const node = await openSecured({ shards: 2 });
-    const admin = await connect(`quipu://:${adminSecret}@127.0.0.1:${node.respPort}`);
-    const shared = { provider: { meter: "tokens", max: 1_000_000 } };
-    await admin.plans().apply({ default: "free", plans: { free: plans }, shared });
-    const proxy = new FaultyProxy(node.respPort, new SeededRandom(1), "replies");
-    await proxy.start();
-    const client = await connect(proxy.url.replace("//", `//shop:${await node.add("shop", { write: ["api:"] })}@`));
-    const handler = vi.fn(handle);
-    const server = await serve(client.plans(), more, handler);
-    if (!server.listening) await once(server, "listening");
-    onTestFinished(async () => {
-      server.close().closeAllConnections();
-      await client.close();
-      await Promise.all([admin.close(), proxy.stop()]);
-    });
-    const { port } = server.address() as AddressInfo;
-    return {
-      ...{ handler, proxy, port, admin },
-      get: (headers: Record<string, string> = acme, init: RequestInit = {}) =>
-        fetch(`http://127.0.0.1:${port}/`, { headers, ...init }),
-      /** Waits until nothing is held, and this much is booked. */
-      settled: (tokens: number) =>
-        eventually(async () => {
-          const booked = await admin.getMany(["api:monthly:{acme}", "api:provider:{:shared}"]);
-          expect([await admin.holds(), ...booked.map(Number)]).toEqual([[], tokens, tokens]);
-        }),
-    };
-  }
+async function setUpWith(serve: Serve, handle: Handler, more: Options = {}) {
+  const node = await openSecured({ shards: 2 });
+  const admin = await connect(`quipu://:${adminSecret}@127.0.0.1:${node.respPort}`);
+  const shared = { provider: { meter: "tokens", max: 1_000_000 } };
+  await admin.plans().apply({ default: "free", plans: { free: plans }, shared });
+  const proxy = new FaultyProxy(node.respPort, new SeededRandom(1), "replies");
+  await proxy.start();
+  const client = await connect(proxy.url.replace("//", `//shop:${await node.add("shop", { write: ["api:"] })}@`));
+  const handler = vi.fn(handle);
+  const onUnbooked = vi.fn();
+  const server = await serve(client.plans({ onUnbooked }), more, handler);
+  if (!server.listening) await once(server, "listening");
+  onTestFinished(async () => {
+    // A server of HTTP/2 has no such method.
+    (server.close() as Partial<Server>).closeAllConnections?.();
+    await client.close();
+    await Promise.all([admin.close(), proxy.stop()]);
+  });
+  const { port } = server.address() as AddressInfo;
+  return {
+    ...{ handler, proxy, port, admin, client, server, onUnbooked },
+    get: (headers: Record<string, string> = acme, init: RequestInit = {}) =>
+      fetch(`http://127.0.0.1:${port}/`, { headers, ...init }),
+    /** Waits until nothing is held, and this much is booked. */
+    settled: (tokens: number) =>
+      eventually(async () => {
+        const booked = await admin.getMany(["api:monthly:{acme}", "api:provider:{:shared}"]);
+        expect([await admin.holds(), ...booked.map(Number)]).toEqual([[], tokens, tokens]);
+      }),
+  };
+}
 
-  const using =
-    (tokens: number): Handler =>
-    async (pass) => (pass.use({ tokens }), "hello");
+const using =
+  (tokens: number): Handler =>
+  async (pass) => (pass.use({ tokens }), "hello");
+
+const request = (...lines: readonly string[]): string => `GET / HTTP/1.1\r\nHost: x\r\n${lines.join("\r\n")}\r\n\r\n`;
+
+describe.each(Object.entries(frameworks))("%s", (name, serve) => {
+  const setUp = (handle: Handler, more?: Options) => setUpWith(serve, handle, more);
 
   test("admits with headers, books the handler's usage, and refuses with 429", async () => {
     const { get, handler, settled } = await setUp(using(7));
@@ -160,6 +168,7 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
     expect(Number(refused.headers.get("retry-after"))).toBeGreaterThan(28_000);
     expect(await refused.json()).toMatchObject({ status: 429, "violated-policies": ["requests"] });
     expect(handler).toHaveBeenCalledTimes(3);
+    if (name.startsWith("Hono")) expect(refused.headers.get("x-earlier")).toBe("1");
   });
 
   test("answers 402 once the allowance is used up", async () => {
@@ -239,8 +248,6 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
     await settled(2);
   });
 
-  const request = (...lines: readonly string[]): string => `GET / HTTP/1.1\r\nHost: x\r\n${lines.join("\r\n")}\r\n\r\n`;
-
   // Only the bindings of Node.js tell that such a request has lost its connection.
   if (!name.includes("runtime"))
     test("finishes pipelined requests whose connection closes", async () => {
@@ -273,7 +280,7 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
     expect([probe.status, probe.headers.has("ratelimit")]).toEqual([200, false]);
   });
 
-  test.each<Options>([{ use: { typo: 1 } }, { customer: () => Promise.reject(new Error("no database")) }])(
+  test.each<Options>([{ use: { typo: 1 } }, { use: () => undefined as never }, { estimate: () => undefined as never }, { customer: () => Promise.reject(new Error("no database")) }])(
     "takes a mistake of the application to its error handler: %o",
     async (options) => {
       const { get, handler } = await setUp(using(1), options);
@@ -299,6 +306,106 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
       expect(await requests()).toBe(status === 200 ? 1 : 0);
     },
   );
+});
+
+test("Fastify keeps a refused request from its handler if the caller leaves before the refusal is sent", async () => {
+  const [sending, left] = [newGate(), newGate()];
+  const { get, handler } = await setUpWith(async (api, _more, handle) => {
+    const app = fastify();
+    app.addHook("onRequest", fastifyLimiter(api, { customer: () => undefined }));
+    app.addHook("onSend", (_request, reply) => {
+      reply.raw.once("close", () => setImmediate(left.open));
+      sending.open();
+      return left.opened;
+    });
+    app.get("/", (incoming) => handle((incoming as unknown as { pass: Pass }).pass));
+    await app.ready();
+    return app.server.listen(0, "127.0.0.1");
+  }, async () => "hello");
+  const caller = new AbortController();
+  const response = get(acme, { signal: caller.signal }).catch(() => undefined);
+  await sending.opened;
+  caller.abort();
+  await Promise.all([response, left.opened]);
+  expect(handler).not.toHaveBeenCalled();
+});
+
+test("over HTTP/2, a pass ends with its own stream", async () => {
+  const { port, handler, settled } = await setUpWith(async (api, _more, handle) => {
+    const app = fastify({ http2: true });
+    app.addHook("onRequest", fastifyLimiter(api, { customer: () => "acme", per: () => ({ key: "k1" }), timeoutMs: 20_000 }));
+    app.get("/", (incoming) => handle((incoming as unknown as { pass: Pass }).pass));
+    await app.ready();
+    return app.server.listen(0, "127.0.0.1") as unknown as Server;
+  }, using(2));
+  const session = connectHttp2(`http://127.0.0.1:${port}`);
+  onTestFinished(() => session.destroy());
+  expect(await text(session.request())).toBe("hello");
+  await settled(2);
+  handler.mockImplementation((pass) => (pass.use({ tokens: 1 }), new Promise(() => undefined)));
+  const stream = session.request().on("error", () => undefined);
+  await eventually(() => expect(handler).toHaveBeenCalledTimes(2));
+  stream.destroy();
+  await settled(3);
+  expect(handler.mock.calls.map(([pass]) => pass.signal.aborted)).toEqual([false, true]);
+});
+
+test("pipelined requests do not pile up listeners on their connection", async () => {
+  const gate = newGate();
+  const { port, server, handler, admin } = await setUpWith(frameworks["Express"] as Serve, () => gate.opened.then(() => "hello"));
+  await admin.plans().apply({ default: "free", plans: { free: { all: plans.all, monthly: { ...plans.monthly, included: 1000 }, requests: { ...plans.requests, rate: "99/day" } } } });
+  const socket = connectSocket(port, "127.0.0.1");
+  const [own] = (await once(server, "connection")) as [Socket];
+  socket.write(request("X-Customer: acme", "X-Key: k1").repeat(20));
+  await eventually(() => expect(handler).toHaveBeenCalledTimes(20));
+  expect(own.listenerCount("close")).toBeLessThan(10);
+  socket.destroy();
+});
+
+test("a handler can count usage while the client closes, and what comes too late is named", async () => {
+  const gate = newGate();
+  const { get, client, handler, settled, onUnbooked } = await setUpWith(frameworks["Express"] as Serve, () => gate.opened.then(() => "hello"));
+  const response = get();
+  await eventually(() => expect(handler).toHaveBeenCalledOnce());
+  const [pass] = handler.mock.lastCall as [Pass];
+  const closed = client.close();
+  expect(pass.signal.aborted).toBe(true);
+  pass.use({ tokens: 3 });
+  await closed;
+  await settled(3);
+  pass.use({ tokens: 4 });
+  await eventually(() => expect(onUnbooked).toHaveBeenCalledWith(expect.objectContaining({ totals: { tokens: 4 } })));
+  gate.open();
+  expect(await (await response).text()).toBe("hello");
+});
+
+test("a handler that has finished its own pass cannot use it", async () => {
+  const { get, settled } = await setUpWith(frameworks["Express"] as Serve, async (pass) => {
+    await pass.finish();
+    pass.use({ tokens: 1 });
+    return "hello";
+  });
+  expect(await (await get()).text()).toContain("the pass is finished");
+  await settled(0);
+});
+
+test("Hono on another runtime keeps an inner refusal's headers, and ends a pass whose response is unusable", async () => {
+  const { client, settled } = await setUpWith(frameworks["Express"] as Serve, using(0));
+  const limiter = (requests: number) =>
+    honoLimiter(client.plans(), { ...optionsOf(() => (name) => (acme as Record<string, string>)[name], {}), use: { requests } });
+  const app = new Hono().onError((_error, context) => context.text("failed", 500));
+  app.get("/twice", limiter(0), async () => new Response(null, { status: 429, headers: { RateLimit: '"inner";r=0' } }));
+  app.get("/nothing", limiter(1), (() => Promise.resolve()) as never);
+  app.get("/locked", limiter(1), async () => {
+    const response = new Response("hello");
+    await response.text();
+    return response;
+  });
+  expect.soft((await app.request("/twice")).headers.get("ratelimit")).toBe('"inner";r=0');
+  for (const route of ["/nothing", "/locked"]) {
+    expect.soft((await app.request(route)).status).toBe(500);
+    await settled(0);
+  }
 });
 
 test("a limiter names a wrong argument at once", async () => {

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from typing import Any, TypeVar
 
 from ._errors import QuipuError
-from ._pass import AsyncPass, IfUnavailable, checked_value
+from ._pass import AsyncPass, IfUnavailable, checked_amounts, checked_value
 from ._pass_state import IDLE_SECONDS, LIFETIME_SECONDS
 from ._plans import ADMIT_SECONDS, AsyncPlans
 
@@ -60,7 +60,8 @@ class ASGILimiter:
         if not callable(customer) or not all(each is None or callable(each) for each in (per, skip)):
             raise TypeError("`customer`, `per` and `skip` must be functions of the request's scope")
         self._app, self._plans = app, plans
-        self._customer, self._use, self._estimate, self._per, self._skip = (customer, use, estimate, per, skip)
+        self._customer, self._per, self._skip = customer, per, skip
+        self._use, self._estimate = use, {} if estimate is None else estimate
         self._if_unavailable, self._timeout = if_unavailable, timeout
         self._seconds, self._idle_seconds = seconds, idle_seconds
 
@@ -79,9 +80,9 @@ class ASGILimiter:
                 return await refuse(scope, send, problem(400, "Bad Request", detail))
         admitted = await self._plans.admit(
             customer,
-            await value_for(scope, self._use),
+            checked_amounts(await value_for(scope, self._use), "use"),
             per=per,
-            estimate=await value_for(scope, self._estimate),
+            estimate=checked_amounts(await value_for(scope, self._estimate), "estimate"),
             if_unavailable=self._if_unavailable,
             timeout=self._timeout,
             seconds=self._seconds,
@@ -89,6 +90,8 @@ class ASGILimiter:
         )
         if admitted.body is not None:
             return await refuse(scope, send, admitted.body, admitted.headers)
+        # A stream's generator or a thread may outlive the application's call, as after a disconnect.
+        admitted._allows_late_usage = True
         try:
             await self._serve(scope, receive, send, admitted)
         finally:

@@ -38,6 +38,9 @@ class BasePass:
         """The answer to the admission."""
         self.outage = outage
         """Why no decision came in time, or None if one did."""
+        self._allows_late_usage = False
+        """True for middleware, whose application cannot know when its pass ends."""
+        self._sequel: PassState | None = None
 
     def __repr__(self) -> str:
         return f"<pass {self.id} of {self._state.key}: {self.decision.verdict}>"
@@ -111,9 +114,17 @@ class BasePass:
         checked_amounts(amounts, "amounts")
         self._require_admission()
         with keeper.lock:
-            if state.ending is not None or state.is_detached:
+            if state.is_detached or (state.ending is not None and not self._allows_late_usage):
                 raise self._ended()
-            state.add(amounts)
+            if state.ending is None:
+                state.add(amounts)
+            else:
+                # A sequel collects usage until its only report, which gives it its time.
+                if self._sequel is None or self._sequel.at_ms is not None or self._sequel.is_given_up:
+                    self._sequel = state.sequel()
+                state = self._sequel
+                state.add(amounts)
+                state.end("FINISH")
             keeper.place(state)
 
     def _require_admission(self) -> None:
@@ -158,6 +169,8 @@ class AsyncPass(BasePass):
         """
         if timeout is not None:
             checked_seconds(timeout)
+        # Unless middleware has ended it before, the application now knows that it has ended.
+        self._allows_late_usage &= self._state.ending is not None
         if self._end({} if totals is None else checked_amounts(totals, "totals")):
             await self._send(timeout)
 

@@ -106,6 +106,12 @@ class PassState:
         for meter in self._meters.values():
             meter.estimate = 0
 
+    def sequel(self) -> "PassState":
+        """Returns a pass for usage after the end of this one. It is late usage under a new id."""
+        later = PassState(self.prefix, self.customer, new_id(), {}, self._per, {})
+        later.is_late = True
+        return later
+
     @property
     def totals(self) -> dict[str, int]:
         return {name: meter.used for name, meter in self._meters.items() if meter.used > 0}

@@ -7,6 +7,7 @@ import { attach, type NodeResponse } from "./node-http.ts";
 export interface HonoContext {
   readonly req: { readonly raw: Request };
   readonly env: unknown;
+  readonly finalized: boolean;
   get res(): Response;
   set res(response: Response | undefined);
   set(name: "pass", pass: Pass): void;
@@ -24,7 +25,12 @@ export function honoLimiter<Context extends HonoContext>(
   const limiter = limiterOf(plans, options);
   return async (context, next) => {
     const { pass, refusal } = await limiter(context);
-    if (refusal !== undefined) return void (context.res = new Response(refusal.body, refusal));
+    if (refusal !== undefined) {
+      // Hono copies the headers that earlier middleware has set only if it has built a response from them.
+      void context.res;
+      context.res = new Response(refusal.body, refusal);
+      return;
+    }
     if (pass === undefined) return next();
     context.set("pass", pass);
     // On Node.js, the server's own response knows best when it ends, and the body needs no stream around it.
@@ -46,10 +52,16 @@ function watch(pass: Pass, { signal }: Request): boolean {
 async function handle(context: HonoContext, next: () => Promise<void>, pass: Pass): Promise<void> {
   try {
     await next();
+    // Otherwise no handler has responded, which Hono reports as an error.
+    if (context.finalized) endWithBody(context, pass);
+    else pass.endWithResponse(false);
   } catch (error) {
     pass.endWithResponse(false);
     throw error;
   }
+}
+
+function endWithBody(context: HonoContext, pass: Pass): void {
   const { res } = context;
   // Nobody reads or cancels the body of a response to HEAD.
   const body = res.body === null || context.req.raw.method === "HEAD" ? null : endingWith(res.body, pass);
@@ -57,7 +69,8 @@ async function handle(context: HonoContext, next: () => Promise<void>, pass: Pas
   // A response that upgrades the connection cannot be built again.
   if (res.status === 101) return;
   const response = new Response(body, res);
-  for (const [name, value] of Object.entries(pass.headers)) response.headers.set(name, value);
+  // As on Node.js, those of a later limiter or of the handler win.
+  for (const [name, value] of Object.entries(pass.headers)) if (!response.headers.has(name)) response.headers.set(name, value);
   // Otherwise Hono would copy the headers of the old response.
   context.res = undefined;
   context.res = response;

@@ -78,13 +78,26 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
       if (!isSingle(value)) return badValue(`The ${attribute}`);
       attributes[attribute] = value;
     }
-    const pass = await plans.admit(name, typeof use === "function" ? await use(request) : use, {
+    const pass = await plans.admit(name, await amountsOf(request, use, "use"), {
       per: attributes,
-      estimate: typeof estimate === "function" ? await estimate(request) : estimate,
+      estimate: await amountsOf(request, estimate, "estimate"),
       ...terms,
     });
-    return pass.allowed ? { pass } : refusal(pass.status, pass.headers, pass.problem as object);
+    if (!pass.allowed) return refusal(pass.status, pass.headers, pass.problem as object);
+    pass.allowLateUsage();
+    return { pass };
   };
+}
+
+/** A lookup such as `prices[path]` that finds nothing must not make the request free. */
+async function amountsOf<Request>(
+  request: Request,
+  option: MeterAmounts | OfRequest<Request, MeterAmounts>,
+  name: string,
+): Promise<MeterAmounts> {
+  const amounts: MeterAmounts | undefined = typeof option === "function" ? await option(request) : option;
+  if (amounts === undefined) throw invalid(`${name} must return amounts, or {} for none`);
+  return amounts;
 }
 
 /** Servers join the values of a repeated header with commas. As a name, each such list would have limits of its own. */

@@ -20,6 +20,8 @@ export interface NodeResponse {
   end(body: string): unknown;
 }
 
+type Next = (error?: Error) => void;
+
 export interface ExpressResponse extends NodeResponse {
   readonly locals: Record<string, unknown>;
 }
@@ -29,7 +31,6 @@ export interface FastifyReply {
   code(status: number): unknown;
   headers(values: Record<string, string>): unknown;
   send(body: string): unknown;
-  hijack(): unknown;
 }
 
 /**
@@ -40,7 +41,7 @@ export interface FastifyReply {
 export function expressLimiter<Request>(
   plans: Plans,
   options: LimiterOptions<Request>,
-): (request: Request, response: ExpressResponse, next: (error?: unknown) => void) => void {
+): (request: Request, response: ExpressResponse, next: Next) => void {
   const limiter = limiterOf(plans, options);
   const admits = async (request: Request, response: ExpressResponse): Promise<boolean> => {
     const { pass, refusal } = await limiter(request);
@@ -50,13 +51,7 @@ export function expressLimiter<Request>(
     response.end(refusal.body);
     return false;
   };
-  return (request, response, next) => {
-    admits(request, response).then(
-      (isAdmitted) => isAdmitted && next(),
-      // Express takes anything else that is thrown for a wish to go on.
-      (error: unknown) => next(error instanceof Error ? error : new Error(String(error))),
-    );
-  };
+  return (request, response, next) => goOnIf(admits(request, response), next);
 }
 
 /**
@@ -66,19 +61,26 @@ export function expressLimiter<Request>(
 export function fastifyLimiter<Request extends object>(
   plans: Plans,
   options: LimiterOptions<Request>,
-): (request: Request, reply: FastifyReply) => Promise<unknown> {
+): (request: Request, reply: FastifyReply, done: Next) => void {
   const limiter = limiterOf(plans, options);
-  return async (request, reply) => {
+  const admits = async (request: Request, reply: FastifyReply): Promise<boolean> => {
     const { pass, refusal } = await limiter(request);
-    if (refusal !== undefined) {
-      reply.code(refusal.status);
-      reply.headers(refusal.headers);
-      // Fastify goes on to the handler unless the hook waits for the reply, which may have hooks of its own.
-      return reply.send(refusal.body);
-    }
-    if (pass !== undefined && !attach(Object.assign(request, { pass }).pass, reply.raw)) reply.hijack();
-    return undefined;
+    if (refusal === undefined) return pass === undefined || attach(Object.assign(request, { pass }).pass, reply.raw);
+    reply.code(refusal.status);
+    reply.headers(refusal.headers);
+    reply.send(refusal.body);
+    return false;
   };
+  // After an async hook, Fastify would run the handler if the caller left before the refusal was sent.
+  return (request, reply, done) => goOnIf(admits(request, reply), done);
+}
+
+function goOnIf(admitted: Promise<boolean>, next: Next): void {
+  admitted.then(
+    (isAdmitted) => isAdmitted && next(),
+    // The frameworks take some other values for a wish to go on.
+    (error: unknown) => next(error instanceof Error ? error : new Error(String(error))),
+  );
 }
 
 /** Gives the response the headers of the pass, and ends the pass with it. False if the caller has already left. */
@@ -91,9 +93,24 @@ export function attach(pass: Pass, response: NodeResponse): boolean {
   }
   response.once("close", end);
   // A pipelined response has no socket until its turn, and gets no event if the connection closes before that.
-  if (response.socket === null) socket.once("close", end);
+  if (response.socket === null) {
+    const ends = pipelinedOn(socket).add(end);
+    response.once("close", () => ends.delete(end));
+  }
   setHeaders(response, pass.headers);
   return true;
+}
+
+const pipelined = new WeakMap<Closing, Set<() => void>>();
+
+/** Returns the functions that are called when a connection closes. They share one listener, however many they are. */
+function pipelinedOn(socket: Closing): Set<() => void> {
+  const known = pipelined.get(socket);
+  if (known !== undefined) return known;
+  const ends = new Set<() => void>();
+  pipelined.set(socket, ends);
+  socket.once("close", () => ends.forEach((end) => end()));
+  return ends;
 }
 
 function setHeaders(response: NodeResponse, headers: Readonly<Record<string, string>>): void {

@@ -103,6 +103,8 @@ export class PassKeeper implements JobOwner {
   #omitted = 0;
   #warnedAtMs = -Infinity;
   #phase: "open" | "closing" | "closed" = "open";
+  /** True while `close` is going to list what is dropped. Before and after that, a handler or a warning has to. */
+  #isListing = false;
   #onIdle: (() => void)[] = [];
 
   constructor(ports: PassPorts) {
@@ -338,7 +340,7 @@ export class PassKeeper implements JobOwner {
   }
 
   dropped(pass: UnbookedPass, { onUnbooked }: Care): void {
-    if (this.#phase !== "open" || onUnbooked === undefined) return this.#remember(pass);
+    if (this.#isListing || onUnbooked === undefined) return this.#remember(pass);
     // Later, so that the handler cannot disturb the client. Its own store may be away in the same outage.
     Promise.resolve(pass)
       .then(onUnbooked)
@@ -349,7 +351,7 @@ export class PassKeeper implements JobOwner {
     if (this.#dropped.length < droppedMax) this.#dropped.push(pass);
     else this.#omitted++;
     const nowMs = this.#ports.clock.monotonicMs();
-    if (this.#phase !== "open" || nowMs - this.#warnedAtMs < warningIntervalMs) return;
+    if (this.#isListing || nowMs - this.#warnedAtMs < warningIntervalMs) return;
     this.#warnedAtMs = nowMs;
     const count = this.#dropped.length + this.#omitted;
     this.#ports.warn(
@@ -360,6 +362,7 @@ export class PassKeeper implements JobOwner {
   /** Refuses new admissions, and finishes all passes. Resolves when the server has them; undefined if there are none. */
   finishAll(): Promise<void> | undefined {
     if (this.#phase === "open") this.#phase = "closing";
+    this.#isListing = true;
     for (const job of [...this.#watched]) {
       // First, so that a listener can still count the usage so far.
       if (!job.isEnding) job.stop(closedError("definite"));
@@ -371,6 +374,7 @@ export class PassKeeper implements JobOwner {
   /** Gives up on all passes. Call it before their requests are failed. */
   stop(): void {
     this.#phase = "closed";
+    this.#isListing = true;
     this.#cancelTimer?.();
     for (const job of [...this.#watched]) {
       const unbooked = job.unbooked(job.trouble?.message ?? "the client was closed");
@@ -381,6 +385,7 @@ export class PassKeeper implements JobOwner {
 
   /** Returns what was dropped and not told to a handler, once. `omitted` more have been forgotten. */
   takeUnbooked(): { readonly passes: readonly UnbookedPass[]; readonly omitted: number } {
+    this.#isListing = false;
     return { passes: this.#dropped.splice(0), omitted: this.#omitted };
   }
 

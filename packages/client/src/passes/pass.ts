@@ -29,7 +29,7 @@ export class Pass implements AsyncDisposable {
   readonly #job: Job | undefined;
   #signal: AbortSignal | undefined = undefined;
   #ended: Promise<void> | undefined = undefined;
-  /** Set once middleware has finished the pass: the job that takes further usage, unless it is ending. */
+  /** Set while usage may follow the end of the pass: the job that takes it, unless that one is ending too. */
   #sequel: Job | undefined = undefined;
 
   /** Use {@link Plans.admit}. */
@@ -135,7 +135,7 @@ export class Pass implements AsyncDisposable {
    * (another process has finished the pass with less usage), CONNECTION_LOST
    */
   finish(): Promise<void> {
-    return (this.#ended ??= this.#job?.end("FINISH") ?? done);
+    return (this.#ended ??= this.#end("FINISH"));
   }
 
   /**
@@ -143,13 +143,20 @@ export class Pass implements AsyncDisposable {
    * its slot and estimates for the `forMs` of its admission, and can be finished for a day after that.
    */
   detach(): Promise<void> {
-    return (this.#ended ??= this.#job?.end("LEAVE") ?? done);
+    return (this.#ended ??= this.#end("LEAVE"));
   }
 
-  /**
-   * @internal Finishes the pass for middleware, unless the handler has ended it. The handler may still be at work, so
-   * later usage is booked too.
-   */
+  #end(ending: "FINISH" | "LEAVE"): Promise<void> {
+    this.#sequel = undefined;
+    return this.#job?.end(ending) ?? done;
+  }
+
+  /** @internal A handler cannot know when middleware or a closing client ends its pass, so its later usage is booked too. */
+  allowLateUsage(): void {
+    this.#sequel = this.#job;
+  }
+
+  /** @internal Finishes the pass for middleware, unless the handler has ended it. */
   endWithResponse(isComplete: boolean): void {
     const job = this.#job;
     if (job === undefined || this.#ended !== undefined) return;
@@ -157,7 +164,6 @@ export class Pass implements AsyncDisposable {
     if (!isComplete) job.stop(new QuipuError("CANCELED", "the response was cut off"));
     if (job.isEnding) return;
     this.#ended = done;
-    this.#sequel = job;
     job.endUnheard("FINISH");
   }
 
