@@ -51,9 +51,9 @@ beforeAll(async () => {
   blocksIn(page, "ts").forEach((block, at) => save(`${at}.mts`, block));
   save("placements.mts", placements);
   const strict = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022", "--types", "node"];
-  await promisify(execFile)("node_modules/.bin/tsc", [...strict, "0.mts", "1.mts", "2.mts", "placements.mts"], { cwd: directory }).catch(
-    ({ stdout }: { stdout: string }) => Promise.reject(new Error(stdout)),
-  );
+  await promisify(execFile)("node_modules/.bin/tsc", [...strict, "0.mts", "1.mts", "2.mts", "placements.mts"], {
+    cwd: directory,
+  }).catch(({ stdout }: { stdout: string }) => Promise.reject(new Error(stdout)));
 }, timeout);
 
 test.each([

@@ -118,7 +118,7 @@ async function setUpWith(serve: Serve, handle: Handler, more: Options = {}) {
   const client = await connect(proxy.url.replace("//", `//shop:${await node.add("shop", { write: ["api:"] })}@`));
   const handler = vi.fn(handle);
   const onUnbooked = vi.fn();
-  const server = await serve(client.plans({ onUnbooked }), more, handler);
+  const server = await serve(client.plans("api:", { onUnbooked }), more, handler);
   if (!server.listening) await once(server, "listening");
   onTestFinished(async () => {
     // A server of HTTP/2 has no such method.
@@ -280,13 +280,15 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
     expect([probe.status, probe.headers.has("ratelimit")]).toEqual([200, false]);
   });
 
-  test.each<Options>([{ use: { typo: 1 } }, { use: () => undefined as never }, { estimate: () => undefined as never }, { customer: () => Promise.reject(new Error("no database")) }])(
-    "takes a mistake of the application to its error handler: %o",
-    async (options) => {
-      const { get, handler } = await setUp(using(1), options);
-      expect([(await get()).status, handler.mock.calls]).toEqual([500, []]);
-    },
-  );
+  test.each<Options>([
+    { use: { typo: 1 } },
+    { use: () => undefined as never },
+    { estimate: () => undefined as never },
+    { customer: () => Promise.reject(new Error("no database")) },
+  ])("takes a mistake of the application to its error handler: %o", async (options) => {
+    const { get, handler } = await setUp(using(1), options);
+    expect([(await get()).status, handler.mock.calls]).toEqual([500, []]);
+  });
 
   test.each([
     ["refuse", 503, 0],
@@ -310,18 +312,21 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
 
 test("Fastify keeps a refused request from its handler if the caller leaves before the refusal is sent", async () => {
   const [sending, left] = [newGate(), newGate()];
-  const { get, handler } = await setUpWith(async (api, _more, handle) => {
-    const app = fastify();
-    app.addHook("onRequest", fastifyLimiter(api, { customer: () => undefined }));
-    app.addHook("onSend", (_request, reply) => {
-      reply.raw.once("close", () => setImmediate(left.open));
-      sending.open();
-      return left.opened;
-    });
-    app.get("/", (incoming) => handle((incoming as unknown as { pass: Pass }).pass));
-    await app.ready();
-    return app.server.listen(0, "127.0.0.1");
-  }, async () => "hello");
+  const { get, handler } = await setUpWith(
+    async (api, _more, handle) => {
+      const app = fastify();
+      app.addHook("onRequest", fastifyLimiter(api, { customer: () => undefined }));
+      app.addHook("onSend", (_request, reply) => {
+        reply.raw.once("close", () => setImmediate(left.open));
+        sending.open();
+        return left.opened;
+      });
+      app.get("/", (incoming) => handle((incoming as unknown as { pass: Pass }).pass));
+      await app.ready();
+      return app.server.listen(0, "127.0.0.1");
+    },
+    async () => "hello",
+  );
   const caller = new AbortController();
   const response = get(acme, { signal: caller.signal }).catch(() => undefined);
   await sending.opened;
@@ -333,7 +338,10 @@ test("Fastify keeps a refused request from its handler if the caller leaves befo
 test("over HTTP/2, a pass ends with its own stream", async () => {
   const { port, handler, settled } = await setUpWith(async (api, _more, handle) => {
     const app = fastify({ http2: true });
-    app.addHook("onRequest", fastifyLimiter(api, { customer: () => "acme", per: () => ({ key: "k1" }), timeoutMs: 20_000 }));
+    app.addHook(
+      "onRequest",
+      fastifyLimiter(api, { customer: () => "acme", per: () => ({ key: "k1" }), timeoutMs: 20_000 }),
+    );
     app.get("/", (incoming) => handle((incoming as unknown as { pass: Pass }).pass));
     await app.ready();
     return app.server.listen(0, "127.0.0.1") as unknown as Server;
@@ -352,8 +360,19 @@ test("over HTTP/2, a pass ends with its own stream", async () => {
 
 test("pipelined requests do not pile up listeners on their connection", async () => {
   const gate = newGate();
-  const { port, server, handler, admin } = await setUpWith(frameworks["Express"] as Serve, () => gate.opened.then(() => "hello"));
-  await admin.plans().apply({ default: "free", plans: { free: { all: plans.all, monthly: { ...plans.monthly, included: 1000 }, requests: { ...plans.requests, rate: "99/day" } } } });
+  const { port, server, handler, admin } = await setUpWith(frameworks["Express"] as Serve, () =>
+    gate.opened.then(() => "hello"),
+  );
+  await admin.plans().apply({
+    default: "free",
+    plans: {
+      free: {
+        all: plans.all,
+        monthly: { ...plans.monthly, included: 1000 },
+        requests: { ...plans.requests, rate: "99/day" },
+      },
+    },
+  });
   const socket = connectSocket(port, "127.0.0.1");
   const [own] = (await once(server, "connection")) as [Socket];
   socket.write(request("X-Customer: acme", "X-Key: k1").repeat(20));
@@ -364,7 +383,9 @@ test("pipelined requests do not pile up listeners on their connection", async ()
 
 test("a handler can count usage while the client closes, and what comes too late is named", async () => {
   const gate = newGate();
-  const { get, client, handler, settled, onUnbooked } = await setUpWith(frameworks["Express"] as Serve, () => gate.opened.then(() => "hello"));
+  const { get, client, handler, settled, onUnbooked } = await setUpWith(frameworks["Express"] as Serve, () =>
+    gate.opened.then(() => "hello"),
+  );
   const response = get();
   await eventually(() => expect(handler).toHaveBeenCalledOnce());
   const [pass] = handler.mock.lastCall as [Pass];
@@ -392,7 +413,10 @@ test("a handler that has finished its own pass cannot use it", async () => {
 test("Hono on another runtime keeps an inner refusal's headers, and ends a pass whose response is unusable", async () => {
   const { client, settled } = await setUpWith(frameworks["Express"] as Serve, using(0));
   const limiter = (requests: number) =>
-    honoLimiter(client.plans(), { ...optionsOf(() => (name) => (acme as Record<string, string>)[name], {}), use: { requests } });
+    honoLimiter(client.plans(), {
+      ...optionsOf(() => (name) => (acme as Record<string, string>)[name], {}),
+      use: { requests },
+    });
   const app = new Hono().onError((_error, context) => context.text("failed", 500));
   app.get("/twice", limiter(0), async () => new Response(null, { status: 429, headers: { RateLimit: '"inner";r=0' } }));
   app.get("/nothing", limiter(1), (() => Promise.resolve()) as never);

@@ -70,7 +70,8 @@ function endWithBody(context: HonoContext, pass: Pass): void {
   if (res.status === 101) return;
   const response = new Response(body, res);
   // As on Node.js, those of a later limiter or of the handler win.
-  for (const [name, value] of Object.entries(pass.headers)) if (!response.headers.has(name)) response.headers.set(name, value);
+  for (const [name, value] of Object.entries(pass.headers))
+    if (!response.headers.has(name)) response.headers.set(name, value);
   // Otherwise Hono would copy the headers of the old response.
   context.res = undefined;
   context.res = response;

@@ -51,7 +51,7 @@ export function expressLimiter<Request>(
     response.end(refusal.body);
     return false;
   };
-  return (request, response, next) => goOnIf(admits(request, response), next);
+  return (request, response, next) => void goOnIf(admits(request, response), next);
 }
 
 /**
@@ -72,15 +72,17 @@ export function fastifyLimiter<Request extends object>(
     return false;
   };
   // After an async hook, Fastify would run the handler if the caller left before the refusal was sent.
-  return (request, reply, done) => goOnIf(admits(request, reply), done);
+  return (request, reply, done) => void goOnIf(admits(request, reply), done);
 }
 
-function goOnIf(admitted: Promise<boolean>, next: Next): void {
-  admitted.then(
-    (isAdmitted) => isAdmitted && next(),
+async function goOnIf(admitted: Promise<boolean>, next: Next): Promise<void> {
+  try {
+    if (!(await admitted)) return;
+  } catch (error) {
     // The frameworks take some other values for a wish to go on.
-    (error: unknown) => next(error instanceof Error ? error : new Error(String(error))),
-  );
+    return next(error instanceof Error ? error : new Error(String(error)));
+  }
+  next();
 }
 
 /** Gives the response the headers of the pass, and ends the pass with it. False if the caller has already left. */
