@@ -34,7 +34,7 @@ class Middleware(unittest.IsolatedAsyncioTestCase):
         async def app(scope: Scope, receive: Receive, send: Send) -> None:
             self.calls += 1
             await send({"type": "http.response.start", "status": 200, "headers": [(b"x-own", b"1")]})
-            await handler(scope.get("state", {}).get("quipu_pass"), receive)
+            await handler(scope.get("state", {}).get("plan_pass"), receive)
             await send({"type": "http.response.body", "body": b"hello"})
 
         async def disconnect() -> Message:

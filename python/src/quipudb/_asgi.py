@@ -32,7 +32,7 @@ def header(scope: Scope, name: str) -> str | None:
 class ASGILimiter:
     """Admits each request under its customer's plan, or answers it with the refusal. A WebSocket is one request.
 
-    The application finds the pass in `scope["state"]["quipu_pass"]`, which is `request.state.quipu_pass` in FastAPI. It
+    The application finds the pass in `scope["state"]["plan_pass"]`, which is `request.state.plan_pass` in FastAPI. It
     is finished when the application returns.
 
     The functions get the request's scope, and may be coroutines. Without a `customer`, the request gets 401. If an
@@ -114,7 +114,7 @@ class ASGILimiter:
                 message = {**message, "headers": [*message.get("headers", ()), *encoded_headers(admitted.headers)]}
             await send(message)
 
-        scope.setdefault("state", {})["quipu_pass"] = admitted
+        scope.setdefault("state", {})["plan_pass"] = admitted
         await self._app(scope, receive_watching, send_with_headers)
 
 
