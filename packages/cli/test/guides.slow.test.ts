@@ -27,6 +27,7 @@ const others = [
   "clients.md",
   "files.md",
   "history.md",
+  "middleware.md",
   "plans.md",
   "recount.md",
   "testing.md",
