@@ -1,4 +1,4 @@
-/** What one pass has used of one meter, and how its estimate stays ahead of that. No time, and no I/O. */
+/** The usage of one meter in one pass, and the estimate that stays ahead of it. No time, and no I/O. */
 import type { LimitState } from "./decision.ts";
 import { amountMax } from "./input.ts";
 
