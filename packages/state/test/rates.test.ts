@@ -161,6 +161,18 @@ describe("a rate", () => {
     expect([bench.get("r2"), after(bench, 100, "r2")]).toEqual(["1", null]);
   });
 
+  test("changes only after older counters have got it, so that their end does not depend on when they did", () => {
+    const bench = new ShardBench();
+    bench.run(add("r", 5));
+    adopt(bench, { rate: perSecond(10) });
+    expect(adopt(bench, { rate: perSecond(20) })).toBe("OVERLOADED");
+    expect(adopt(bench, { rate: perSecond(10), maximum: 7 })).toBe("1");
+    bench.run({ type: "enterWindows", database: 0, keys: [bytes("r")] });
+    settleRules(bench);
+    expect(adopt(bench, { rate: perSecond(20) })).toBe("1");
+    expect([after(bench, 499), after(bench, 1)]).toEqual(["0", null]);
+  });
+
   test("keeps its fraction through a rollback, a prepared write and RENAME", () => {
     const bench = withRule({ rate: perSecond(1), maximum: 5 });
     bench.run(add("r", 3));

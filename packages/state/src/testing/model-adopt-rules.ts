@@ -26,7 +26,9 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   const isChanged = changes(endOf);
   const concernsWindows = isChanged || changes(remainsOf);
   if (concernsWindows && hasDoubt(state)) return timeInDoubt;
-  if (concernsWindows && !state.areWindowsSettled) return error("OVERLOADED");
+  const rateOf = (rules: RuleList, database: number, prefix: string): string =>
+    JSON.stringify(ruled(rules, database, prefix, "rate") ?? null);
+  if ((concernsWindows || changes(rateOf)) && !state.areWindowsSettled) return error("OVERLOADED");
   const retentions = state.rules.rules.map(({ retentionMs }) => retentionMs ?? Infinity);
   const isSet = [...state.rules.rules, ...list.rules].some(
     ({ retentionMs, refusalRetentionMs }) => (retentionMs ?? refusalRetentionMs ?? null) !== null,

@@ -158,6 +158,15 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
   });
 }
 
+/** True if the rules of all prefixes drain equally fast under both sets. */
+export function haveSameRates(one: RuleSet, other: RuleSet): boolean {
+  return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
+    const { rate } = one.ruleFor(database, prefix);
+    const { rate: otherRate } = other.ruleFor(database, prefix);
+    return rate?.amount === otherRate?.amount && rate?.intervalMs === otherRate?.intervalMs;
+  });
+}
+
 /** True if every window that closes is kept equally long under both sets, and with the same limit. */
 export function keepSameWindows(one: RuleSet, other: RuleSet): boolean {
   return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {

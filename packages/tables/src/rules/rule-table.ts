@@ -25,7 +25,15 @@ import {
   rulesCodec,
   rulesMax,
 } from "./rule.ts";
-import { type EffectiveRule, haveSameEnds, keepSameWindows, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
+import {
+  type EffectiveRule,
+  haveSameEnds,
+  haveSameRates,
+  keepSameWindows,
+  noRule,
+  RuleSet,
+  rulesInForce,
+} from "./rule-set.ts";
 import { type Floors, floorsAfter, floorsCodec, higherFloors } from "./floors.ts";
 import { type KeptSince, keptSinceAfter, keptSinceCodec, laterOf } from "./kept-since.ts";
 import { bookLimits } from "../common/limits.ts";
@@ -201,8 +209,8 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /**
    * Adopts the list if it is newer and valid. Returns "old" if this version or a newer one is already here, and
-   * "unsettled" if some counters do not have the current windows yet and would miss them, or close them under the
-   * wrong rule. `bornUntilMs` is the latest time that an existing idempotency key can have.
+   * "unsettled" if some counters do not have the current windows yet and would miss them, or end under the wrong
+   * rule or rate. `bornUntilMs` is the latest time that an existing idempotency key can have.
    */
   adopt(
     list: RuleList,
@@ -216,7 +224,8 @@ export class RuleTable implements StateTable, TrackedEntries {
     const set = new RuleSet(decodeRules(encodeRules(list)));
     if (set.problem !== undefined) return "invalid";
     const isSame = haveSameEnds(set, this.#set);
-    if (!this.areWindowsSettled && !(isSame && keepSameWindows(set, this.#set))) return "unsettled";
+    const sparesOlder = isSame && keepSameWindows(set, this.#set) && haveSameRates(set, this.#set);
+    if (!this.areWindowsSettled && !sparesOlder) return "unsettled";
     this.tracker.beforeChange(0);
     if (set.hasRetention || this.hasRetention) this.#before = earlierRetention(this.#before, this.#set, bornUntilMs);
     if (!isSame) {
