@@ -14,12 +14,48 @@ interface Turn {
   readonly before: ServerResponse | undefined;
 }
 
-/** The newest request of each connection. */
-const newest = new WeakMap<Socket, Turn>();
-/** The connections that take no further request. */
-const full = new WeakSet<Socket>();
-/** The connections that end with an error after the replies that they are owed. */
-const refused = new WeakSet<Socket>();
+/** The memory of a usual request: objects of Node.js and Fastify. */
+const requestBytesMin = 8 * 1024;
+/** The most memory for the unanswered requests of one connection. */
+const pipelineBytesMax = 128 * requestBytesMin;
+/** While the unanswered requests of the whole process take this much, no pipeline may grow. */
+const allBytesMax = 128 * pipelineBytesMax;
+let allBytes = 0;
+
+/** The requests of one connection. */
+export class Pipeline {
+  /** The responses that are not complete, oldest first. */
+  readonly responses: CountedResponse[] = [];
+  /** The memory of their requests, without the bodies. */
+  headBytes = 0;
+  newest: Turn | undefined = undefined;
+  /** "full" takes no further request. "refused" ends with an error after the replies that it is owed. */
+  state: "open" | "full" | "refused" = "open";
+  #isClosed: boolean;
+
+  constructor(socket: Socket) {
+    this.#isClosed = socket.destroyed;
+    // Responses that still wait get no event when their socket closes.
+    socket.once("close", () => {
+      this.count(-this.headBytes);
+      this.#isClosed = true;
+    });
+  }
+
+  count(headBytes: number): void {
+    if (this.#isClosed) return;
+    this.headBytes += headBytes;
+    allBytes += headBytes;
+  }
+}
+
+const pipelines = new WeakMap<Socket, Pipeline>();
+
+export function pipelineOf(socket: Socket): Pipeline {
+  let pipeline = pipelines.get(socket);
+  if (pipeline === undefined) pipelines.set(socket, (pipeline = new Pipeline(socket)));
+  return pipeline;
+}
 
 /**
  * Calls `begin` when all earlier requests of the connection have their replies. If the connection ends before that,
@@ -27,13 +63,10 @@ const refused = new WeakSet<Socket>();
  */
 export function inTurn(request: IncomingMessage, response: ServerResponse, begin: () => void): void {
   const { socket } = request;
-  if (refused.has(socket)) return;
-  const before = newest.get(socket)?.response;
-  newest.set(socket, { request, response, before });
-  response.once("close", () => {
-    // Keep nothing for an idle connection.
-    if (request.complete && newest.get(socket)?.response === response) newest.delete(socket);
-  });
+  const pipeline = pipelineOf(socket);
+  if (pipeline.state === "refused") return;
+  const before = pipeline.newest?.response;
+  pipeline.newest = { request, response, before };
   const go = (): void => {
     if (!socket.writableEnded && !socket.destroyed) begin();
   };
@@ -41,29 +74,11 @@ export function inTurn(request: IncomingMessage, response: ServerResponse, begin
   else before.once("close", go);
 }
 
-/** The memory of a usual request: objects of Node.js and Fastify. */
-const requestBytesMin = 8 * 1024;
-/** The most memory for the unanswered requests of one connection. */
-const pipelineBytesMax = 128 * requestBytesMin;
-/** While the unanswered requests of the whole process take this much, no pipeline may grow. */
-const allBytesMax = 128 * pipelineBytesMax;
-const unanswered = new WeakMap<Socket, number>();
-let allBytes = 0;
-
 /** Returns about the memory that a request takes without its body. */
-export function headBytesOf({ rawHeaders, url = "" }: IncomingMessage): number {
-  return Math.max(
-    requestBytesMin,
-    rawHeaders.reduce((sum, { length }) => sum + length + 100, url.length),
-  );
-}
-
-function addUnanswered(socket: Socket, bytes: number): void {
-  if (socket.destroyed) return;
-  // Responses that still wait get no event when their socket closes.
-  if (!unanswered.has(socket)) socket.once("close", () => (allBytes -= unanswered.get(socket) ?? 0));
-  unanswered.set(socket, (unanswered.get(socket) ?? 0) + bytes);
-  allBytes += bytes;
+function headBytesOf({ rawHeaders, url = "" }: IncomingMessage): number {
+  let bytes = url.length;
+  for (const { length } of rawHeaders) bytes += length + 100;
+  return Math.max(requestBytesMin, bytes);
 }
 
 /**
@@ -71,22 +86,36 @@ function addUnanswered(socket: Socket, bytes: number): void {
  * sends, as long as no reply is waiting to be read.
  */
 export class CountedResponse<Request extends IncomingMessage = IncomingMessage> extends ServerResponse<Request> {
+  readonly headBytes: number;
+  readonly #pipeline: Pipeline;
+
   constructor(...parameters: [request: Request]) {
     super(...parameters);
     const { socket } = this.req;
-    if (full.has(socket)) refuseInTurn(socket, tooManyRequests);
-    const before = unanswered.get(socket) ?? 0;
-    const bytes = headBytesOf(this.req);
-    const isFull = before + bytes > pipelineBytesMax || (before > 0 && allBytes > allBytesMax);
-    if (isFull) refuseLaterRequests(socket);
-    addUnanswered(socket, bytes);
-    this.once("close", () => addUnanswered(socket, -bytes));
+    const pipeline = (this.#pipeline = pipelineOf(socket));
+    if (pipeline.state === "full") refuseInTurn(socket, tooManyRequests);
+    const before = pipeline.headBytes;
+    this.headBytes = headBytesOf(this.req);
+    if (before + this.headBytes > pipelineBytesMax || (before > 0 && allBytes > allBytesMax))
+      refuseLaterRequests(socket);
+    pipeline.count(this.headBytes);
+    pipeline.responses.push(this);
+    this.on("close", this.#leave);
+  }
+
+  #leave(): void {
+    const pipeline = this.#pipeline;
+    pipeline.count(-this.headBytes);
+    pipeline.responses.shift();
+    // Keep nothing for an idle connection.
+    if (this.req.complete && pipeline.newest?.response === this) pipeline.newest = undefined;
   }
 }
 
 /** Ends the connection with an error if another request arrives on it. */
 export function refuseLaterRequests(socket: Socket): void {
-  full.add(socket);
+  const pipeline = pipelineOf(socket);
+  if (pipeline.state === "open") pipeline.state = "full";
 }
 
 /** Most requests fit. A connection that is refused costs at most the 40 smallest ones that also do. */
@@ -99,8 +128,9 @@ const sliceBytes = 1024;
 export function parseInSlices(server: Server, hasTls: boolean): void {
   server.on(hasTls ? "secureConnection" : "connection", (socket: Socket) => {
     const parsers = socket.listeners("data") as ((slice: Buffer) => void)[];
+    const pipeline = pipelineOf(socket);
     socket.on("data", (chunk: Buffer) => {
-      for (let at = 0; at < chunk.length && !refused.has(socket) && !socket.destroyed; at += sliceBytes) {
+      for (let at = 0; at < chunk.length && pipeline.state !== "refused" && !socket.destroyed; at += sliceBytes) {
         // Node.js pauses a socket whose replies or body are not being read.
         if (socket.isPaused()) return socket.unshift(chunk.subarray(at));
         const slice = chunk.length <= sliceBytes ? chunk : chunk.subarray(at, at + sliceBytes);
@@ -130,9 +160,10 @@ export function refuseMalformed(error: MalformedRequest, socket: Socket): void {
 
 /** Sends `refusal` after the pending replies; otherwise a change that was made would seem to be refused. */
 function refuseInTurn(socket: Socket, refusal: string): void {
-  if (socket.destroyed || refused.has(socket)) return;
-  refused.add(socket);
-  const turn = newest.get(socket);
+  const pipeline = pipelineOf(socket);
+  if (socket.destroyed || pipeline.state === "refused") return;
+  pipeline.state = "refused";
+  const turn = pipeline.newest;
   const isWithin = turn?.request.complete === false;
   const owed = isWithin ? turn.before : turn?.response;
   const refuse = (): void => {

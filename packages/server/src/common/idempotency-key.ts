@@ -1,17 +1,11 @@
 /** Idempotency keys: their format over HTTP, and the creation time that a UUIDv7 contains (RFC 9562 §5.7). */
 import { QuipuError } from "@quipu/core";
-import { hexDigit } from "@quipu/protocol";
+import { encodeUtf8, hexDigit } from "@quipu/protocol";
 import type { OnceCommand } from "@quipu/state";
 import { idempotencyRetentionMs } from "./limits.ts";
 
 /** The maximum length of a key, as in popular HTTP APIs. */
 const idempotencyKeyCharactersMax = 255;
-
-/** Returns the time in a UUID of version 7, in ms since the epoch, or null for any other key. */
-function bornAtMsOf(key: string): number | null {
-  const bytes = new TextEncoder().encode(key);
-  return timeOfUuid7(bytes, 0, bytes.length);
-}
 
 /**
  * Parses an `Idempotency-Key` header. The IETF draft requires a quoted string, but most clients send the key without
@@ -34,11 +28,12 @@ export function parseIdempotencyKey(header: string): string {
  * keys.
  */
 export function onceOf(key: string): Omit<OnceCommand, "command"> {
+  const id = encodeUtf8(key);
   return {
     type: "once",
-    id: new TextEncoder().encode(key),
+    id,
     retentionMs: idempotencyRetentionMs,
-    bornAtMs: bornAtMsOf(key),
+    bornAtMs: timeOfUuid7(id, 0, id.length),
     forgetsRefusals: true,
   };
 }

@@ -10,6 +10,7 @@ import {
   QuipuError,
   type ResultName,
 } from "@quipu/core";
+import { decodeUtf8 } from "@quipu/protocol";
 import {
   collectionTexts,
   fieldsText,
@@ -45,7 +46,7 @@ export function describedInteger(description: OutcomeValue | undefined): Int64 |
 }
 
 export function textOf(outcome: OutcomeValue | undefined): string | null {
-  return outcome?.type === "bytes" ? new TextDecoder().decode(outcome.value) : null;
+  return outcome?.type === "bytes" ? decodeUtf8(outcome.value) : null;
 }
 
 export function numberOf(outcome: OutcomeValue): number {

@@ -11,32 +11,31 @@ import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { exactText } from "@quipu/protocol";
-import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyRequest } from "fastify";
+import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import {
   jsonSchemaTransform,
   jsonSchemaTransformObject,
-  serializerCompiler,
-  validatorCompiler,
   type ZodTypeProvider,
 } from "fastify-type-provider-zod";
-import { z } from "zod";
+import type { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem, validationError } from "../clients/http-problem.ts";
 import { CountedResponse, inTurn, parseInSlices, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import type { Turns } from "../common/turns.ts";
 import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
-import { admitClients, type HttpClients } from "./client-connections.ts";
+import { admitClients, CountedRequest, type HttpClients } from "./client-connections.ts";
 import {
   commandPath,
   countConnection,
+  decorateRequests,
   endFormerAdmins,
-  hasUser,
   identify,
   identifyAgain,
   openPaths,
 } from "./request-user.ts";
 import { type InTurn, requestTurns } from "./request-turns.ts";
+import { serializerCompiler, validatorCompiler } from "./schema-compilers.ts";
 import { refusalOfPage } from "./web-pages.ts";
 
 export type HttpApplication = FastifyInstance<
@@ -53,6 +52,12 @@ const bodyBytesMax = 16 * 1024;
 const headerBytesMax = 16 * 1024;
 /** A request must be complete within this time. */
 const requestTimeoutMs = 30_000;
+
+const serverOptions = {
+  IncomingMessage: CountedRequest as typeof IncomingMessage,
+  ServerResponse: CountedResponse,
+  maxHeaderSize: headerBytesMax,
+};
 
 export interface ApplicationOptions {
   readonly users: Users;
@@ -83,15 +88,9 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
     forceCloseConnections: "idle",
     return503OnClosing: true,
     ...(options.tls === undefined
-      ? { http: { ServerResponse: CountedResponse, maxHeaderSize: headerBytesMax } }
+      ? { http: serverOptions }
       : // The application is the same; only the type of its server differs.
-        {
-          https: {
-            ServerResponse: CountedResponse,
-            maxHeaderSize: headerBytesMax,
-            ...tlsOptions(options.tls),
-          } as unknown as null,
-        }),
+        { https: { ...serverOptions, ...tlsOptions(options.tls) } as unknown as null }),
     // Without these, Fastify loads its own compilers, which the bundle lacks. Their types know only JSON Schema.
     schemaController: {
       compilersFactory: {
@@ -119,31 +118,45 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
       problemOf(new QuipuError("NOT_FOUND", `there is no ${request.method} route for this path; see /docs`)),
     ),
   );
-  application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
-  ignoreTypeOfNothing(application);
   const inNodeTurn = requestTurns(options.clients?.turns, new NodeClock());
   readStrictly(application, inNodeTurn);
-  application.addHook("preValidation", (request, _reply, done) => {
-    // A liveness probe costs nothing, and must not wait behind other requests without a token.
-    if (request.routeOptions.url === "/healthz") done();
-    else inNodeTurn(request, done);
+  decorateRequests(application);
+  const authenticate = authenticator(application, options, clients);
+  application.addHook("onRequest", (request, reply, done) => {
+    request.route = request.routeOptions;
+    inTurn(request.raw, reply.raw, () => {
+      ignoreTypeOfNothing(request.raw);
+      goOnUnless(refusalOfForeignPage(request, options) ?? authenticate(request, reply), reply, done);
+    });
   });
-  refuseForeignPages(application, options);
-  authenticate(application, options, clients);
+  application.addHook("preValidation", (request, reply, done) => {
+    // A liveness probe costs nothing, and must not wait behind other requests without a token.
+    if (request.route.url === "/healthz") return done();
+    // Check again, because a client can delay its body until its user has been removed.
+    inNodeTurn(request, () => {
+      const refusal = refusalWhileClosed(request, options) ?? identifyAgain(request, options.users);
+      goOnUnless(refusal ?? refusalOfCluster(request, options), reply, done);
+    });
+  });
   await registerOpenApi(application, options.users);
   return application;
 }
 
+function goOnUnless(refusal: QuipuError | undefined, reply: FastifyReply, done: () => void): void {
+  if (refusal === undefined) done();
+  else void sendProblem(reply, problemOf(refusal));
+}
+
 /**
- * Adds the hooks that authenticate requests. A connection counts as logged in from its first request with a valid
+ * Returns the function that authenticates a request. A connection counts as logged in from its first request with a valid
  * token. The reply to a request without one closes the connection, so that its body is not awaited. The gateway relies
  * on that too.
  */
-function authenticate(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): void {
+function authenticator(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): (request: FastifyRequest, reply: FastifyReply) => QuipuError | undefined {
   const { users, log } = options;
   const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
   const watchAdmin = endFormerAdmins(application, users);
-  application.addHook("onRequest", (request, reply, done) => {
+  return (request, reply) => {
     const refusal =
       refusalWhileClosed(request, options) ??
       identify(request, users) ??
@@ -151,7 +164,7 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
       refusalOfHeaders(request);
     const { socket, headers } = request.raw;
     watchAdmin(request, reply);
-    if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
+    if (request.user !== undefined || !users.areRequired) slots.unauthenticated.loggedIn(socket);
     else {
       void reply.header("connection", "close");
       refuseLaterRequests(socket);
@@ -159,25 +172,14 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
     if (refusal?.code === "UNAUTHENTICATED" && headers.authorization !== undefined) {
       failedLogins.warn({ protocol: "http", address: `${socket.remoteAddress}:${socket.remotePort}` });
     }
-    if (refusal === undefined) done();
-    else void sendProblem(reply, problemOf(refusal));
-  });
-  // Check again, because a client can delay its body until its user has been removed.
-  application.addHook("preHandler", (request, reply, done) => {
-    const refusal =
-      refusalWhileClosed(request, options) ?? identifyAgain(request, users) ?? refusalOfCluster(request, options);
-    if (refusal === undefined) done();
-    else void sendProblem(reply, problemOf(refusal));
-  });
+    return refusal;
+  };
 }
 
 /** Drops the content type of an empty request. Many clients always send that of JSON, even without a body. */
-function ignoreTypeOfNothing(application: HttpApplication): void {
-  application.addHook("onRequest", ({ raw: { headers } }, _reply, done) => {
-    const isEmpty = headers["transfer-encoding"] === undefined && Number(headers["content-length"] ?? 0) === 0;
-    if (isEmpty) delete headers["content-type"];
-    done();
-  });
+function ignoreTypeOfNothing({ headers }: IncomingMessage): void {
+  const isEmpty = headers["transfer-encoding"] === undefined && Number(headers["content-length"] ?? 0) === 0;
+  if (isEmpty) delete headers["content-type"];
 }
 
 /**
@@ -222,14 +224,11 @@ function refusalWhileClosed({ url }: FastifyRequest, options: ApplicationOptions
 /** The paths that report what a node is waiting for, and so stay open while it is closed. */
 const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
 
-function refuseForeignPages(application: HttpApplication, { users, allowedHosts }: ApplicationOptions): void {
-  application.addHook("onRequest", (request, reply, done) => {
-    if (users.areRequired) return done();
-    // Probes and load balancers may use any host name. They only learn that the process answers.
-    const refusal = openPaths.has(pathOf(request.url)) ? undefined : refusalOfPage(request, new Set(allowedHosts?.()));
-    if (refusal === undefined) return done();
-    void sendProblem(reply, problemOf(new QuipuError("ORIGIN_REFUSED", refusal)));
-  });
+function refusalOfForeignPage(request: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
+  // Probes and load balancers may use any host name. They only learn that the process answers.
+  if (options.users.areRequired || openPaths.has(request.route.url ?? "")) return undefined;
+  const refusal = refusalOfPage(request, options.allowedHosts?.() ?? []);
+  return refusal === undefined ? undefined : new QuipuError("ORIGIN_REFUSED", refusal);
 }
 
 function pathOf(url: string): string {
@@ -290,7 +289,7 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
 // Refuses a change whose route would ignore `Idempotency-Key` or `Quipu-Fence`. A client that sends these headers
 // relies on them: it may repeat the request, or continue after it has lost its lock.
 
-const reliedOn = { "idempotency-key": "Idempotency-Key", "quipu-fence": "Quipu-Fence" } as const;
+const reliedOn = Object.entries({ "idempotency-key": "Idempotency-Key", "quipu-fence": "Quipu-Fence" });
 
 /**
  * The exempt routes: those that only read despite their method, and those of Redis commands, which handle the headers
@@ -299,13 +298,12 @@ const reliedOn = { "idempotency-key": "Idempotency-Key", "quipu-fence": "Quipu-F
 const others: ReadonlySet<string> = new Set(["/v1/counters::read", "/", "/pipeline", "/multi-exec", ...commandPath]);
 
 /** Returns the error for such a request. Undefined if it has neither header, or if its route's schema declares them. */
-function refusalOfHeaders({ method, headers, url: path, routeOptions }: FastifyRequest): QuipuError | undefined {
-  const { url = "", schema } = routeOptions;
+function refusalOfHeaders({ method, headers, url: path, route }: FastifyRequest): QuipuError | undefined {
+  const { url = "", schema } = route;
   if (method === "GET" || method === "HEAD" || url === "" || others.has(url)) return undefined;
-  const known = schema?.headers instanceof z.ZodObject ? schema.headers.shape : {};
-  for (const [name, title] of Object.entries(reliedOn)) {
-    if (headers[name] === undefined || name in known) continue;
-    const text = `${method} ${path.replace(/\?.*/s, "")} does not support the header ${title}, so nothing was changed; remove the header`;
+  for (const [name, title] of reliedOn) {
+    if (headers[name] === undefined || name in ((schema?.headers as z.ZodObject | undefined)?.shape ?? {})) continue;
+    const text = `${method} ${pathOf(path)} does not support the header ${title}, so nothing was changed; remove the header`;
     return new QuipuError("INVALID_ARGUMENT", text);
   }
   return undefined;

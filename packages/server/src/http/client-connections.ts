@@ -1,5 +1,5 @@
 /** Counts the connections of an HTTP server, and their memory, against the limits for all clients of the process. */
-import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Readable } from "node:stream";
 import type { Server as TlsServer } from "node:tls";
@@ -9,7 +9,7 @@ import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { type ClientTls, guardTlsServer } from "@quipu/platform/tls/tls-listener";
 import { problemOf } from "../clients/http-problem.ts";
-import { headBytesOf, wholeResponse } from "../clients/http-turns.ts";
+import { type CountedResponse, type Pipeline, pipelineOf, wholeResponse } from "../clients/http-turns.ts";
 
 export interface HttpClients {
   readonly memory: ClientMemory;
@@ -38,7 +38,10 @@ export function holdForUser(socket: Socket, userName: string): void {
   if (holder !== undefined) holder.userName = userName;
 }
 
-/** Applies the client limits to a server. If `tls` is set, connections begin with a TLS handshake. */
+/**
+ * Applies the client limits to a server with {@link CountedRequest} and `CountedResponse`. If `tls` is set, connections
+ * begin with a TLS handshake.
+ */
 export function admitClients(server: Server, { memory, slots }: HttpClients, tls: ClientTls | undefined): void {
   const refusal = wholeResponse(
     problemOf(new QuipuError("OVERLOADED", `the limit of ${slots.max} clients is reached`)),
@@ -51,7 +54,7 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     return true;
   };
   const hold = (socket: Socket): void => {
-    const holder = new HttpConnection(socket);
+    const holder = new HttpConnection(socket, memory);
     holders.set(socket, holder);
     memory.add(holder);
     socket.once("close", () => memory.remove(holder));
@@ -66,77 +69,76 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     server.prependListener("secureConnection", hold);
   }
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
-    const holder = holders.get(request.socket);
-    if (holder !== undefined) countRequest(request, response, holder, memory);
+    holders.get(request.socket)?.countResponse(response as CountedResponse);
   });
 }
 
-const holdsOfRequests = new WeakMap<IncomingMessage, (bytes: number) => void>();
+/** The value of a server's option `IncomingMessage`. Its body counts as memory of its connection until the reply is sent. */
+export class CountedRequest extends IncomingMessage {
+  bodyBytes = 0;
+  /** See {@link holdForRequest}. */
+  routeBytes = 0;
+  #chunks = 0;
+
+  // A listener for "data" would make the body flow before its route reads it.
+  override push(chunk: Uint8Array | null): boolean {
+    if (chunk === null) return super.push(chunk);
+    this.bodyBytes += chunkBytes + chunk.length;
+    holders.get(this.socket)?.memory.grew(chunkBytes + chunk.length);
+    if (++this.#chunks <= chunksMax) return super.push(chunk);
+    this.socket.destroy();
+    return false;
+  }
+}
 
 /** Reports that a route keeps up to `bytes` while it waits. They count as memory of the connection until the reply is sent. */
 export function holdForRequest(request: IncomingMessage, bytes: number): void {
-  holdsOfRequests.get(request)?.(bytes);
+  if (!(request instanceof CountedRequest) || bytes <= request.routeBytes) return;
+  const more = bytes - request.routeBytes;
+  request.routeBytes = bytes;
+  holders.get(request.socket)?.memory.grew(more);
 }
 
-/** Counts the head, the body and the response of a request as memory of its connection. */
-function countRequest(
-  request: IncomingMessage,
-  response: ServerResponse,
-  holder: HttpConnection,
-  memory: ClientMemory,
-): void {
-  const { socket } = request;
-  let [counted, chunks, held] = [0, 0, 0];
-  const count = (bytes: number): void => {
-    if (response.closed) return;
-    counted += bytes;
-    holder.requestBytes += bytes;
-    memory.grew(bytes);
-  };
-  count(headBytesOf(request));
-  holdsOfRequests.set(request, (bytes) => {
-    count(Math.max(0, bytes - held));
-    held = Math.max(held, bytes);
-  });
-  // A listener for "data" would make the body flow before its route reads it.
-  const push = request.push.bind(request);
-  request.push = (chunk: Uint8Array | null): boolean => {
-    count(chunkBytes + (chunk?.length ?? 0));
-    if (++chunks <= chunksMax) return push(chunk);
-    socket.destroy();
-    return false;
-  };
-  response.once("close", () => (holder.requestBytes -= counted));
-  response.once("pipe", (stream: Readable) => {
-    holder.stream = stream;
+class HttpConnection implements MemoryHolder {
+  readonly memory: ClientMemory;
+  userName: string | undefined;
+  readonly #socket: Socket;
+  readonly #pipeline: Pipeline;
+  /** The body of the latest response that is streamed. */
+  #stream: Readable | undefined;
+
+  constructor(socket: Socket, memory: ClientMemory) {
+    this.memory = memory;
+    this.#socket = socket;
+    this.#pipeline = pipelineOf(socket);
+  }
+
+  get heldBytes(): number {
+    const { headBytes, responses } = this.#pipeline;
+    let bytes = connectionBytes + arrivingBytes + headBytes;
+    for (const { req } of responses) bytes += (req as CountedRequest).bodyBytes + (req as CountedRequest).routeBytes;
+    return bytes + this.#socket.writableLength + (this.#stream?.readableLength ?? 0);
+  }
+
+  countResponse(response: CountedResponse): void {
+    this.memory.grew(response.headBytes);
+    response.on("pipe", this.#countStream);
+    response.on("prefinish", this.#countUnsent);
+  }
+
+  readonly #countStream = (stream: Readable): void => {
+    this.#stream = stream;
     // Report a chunk once it is in the stream or with the socket. During the event "data", it is in neither.
     const pushChunk = stream.push.bind(stream);
     stream.push = (chunk: string | Uint8Array | null): boolean => {
       const wantsMore = pushChunk(chunk);
-      memory.grew(chunk === null ? 0 : Buffer.byteLength(chunk));
+      this.memory.grew(chunk === null ? 0 : Buffer.byteLength(chunk));
       return wantsMore;
     };
-  });
-  // The whole response is with the socket then, and stays there if the client does not read it.
-  response.once("prefinish", () => memory.grew(socket.writableLength));
-}
+  };
 
-class HttpConnection implements MemoryHolder {
-  /** The memory of the requests without a reply. */
-  requestBytes = 0;
-  userName: string | undefined;
-  /** The body of the latest response that is streamed. */
-  stream: Readable | undefined;
-  readonly #socket: Socket;
-
-  constructor(socket: Socket) {
-    this.#socket = socket;
-  }
-
-  get heldBytes(): number {
-    const unsent = this.#socket.writableLength + (this.stream?.readableLength ?? 0);
-    return connectionBytes + arrivingBytes + this.requestBytes + unsent;
-  }
+  /** The whole response is with the socket now, and stays there if the client does not read it. */
+  readonly #countUnsent = (): void => this.memory.grew(this.#socket.writableLength);
 
   evict(): void {
     this.#socket.destroy();

@@ -5,6 +5,7 @@
  * Preconditions are checked where the change is applied.
  */
 import { type Frozen, type Int64, int64Parse, invariant, lsn, type NamedResult, QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
   atomicityAlone,
@@ -12,7 +13,6 @@ import {
   fieldName,
   firstFieldDatabase,
   type Operation,
-  operationsOf,
   type OutcomeValue,
   type Position,
   type TransactionCommand,
@@ -130,9 +130,13 @@ export async function makeChange(
   const guarded = guard(name, change, preconditionOf(headers), fencesOf(headers, name.database));
   const header = headers["idempotency-key"];
   if (header === undefined) {
+    const { watches, conditions, atomicity, operations } = asTransaction(guarded);
     const answer = await submit(handler, {
-      ...asTransaction(guarded),
-      operations: [...operationsOf(guarded), describe],
+      type: "transaction",
+      watches,
+      conditions,
+      atomicity,
+      operations: [...operations, describe],
     });
     return changedOf(fieldsOf("described", done(answer.outcome)), answer);
   }
@@ -276,11 +280,11 @@ export function encodeText(text: string): Uint8Array {
   // A lone surrogate has no UTF-8 encoding. All of them would become the same replacement character, and so name the
   // same counter.
   if (/\p{Surrogate}/u.test(text)) throw new QuipuError("INVALID_ARGUMENT", "the request contains invalid Unicode");
-  return new TextEncoder().encode(text);
+  return encodeUtf8(text);
 }
 
 export function parseInteger(text: string, what: string): Int64 {
-  const value = int64Parse(new TextEncoder().encode(text));
+  const value = int64Parse(encodeUtf8(text));
   if (value === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", `${what}: ${text} is not a signed 64-bit integer`);
   }

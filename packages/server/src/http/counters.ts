@@ -429,7 +429,7 @@ function subjectOf(key: string, { shard, position }: Answer): Subject {
   return { key, shard, position: String(position) };
 }
 
-interface CounterChange extends Changed {
+interface CounterChange extends Pick<Changed, "outcome" | "description"> {
   readonly subject: Subject;
   readonly reply: FastifyReply;
 }
@@ -454,12 +454,12 @@ export function changeRoute<Body, Reply>({ plan, answer, ...schema }: ChangeRout
     async handle({ params, query, body, headers, handler, reply }) {
       const name = counterName(query.database, params.key, query.field);
       const changed = await makeChange(handler, name, plan(name, body).operation, headers);
-      const { isReplay, description } = changed;
+      const { isReplay, outcome, description } = changed;
       // A replay has no ETag of its own, since the counter may have changed.
       if (isReplay) void reply.header("idempotency-replayed", "true");
       else if (description.type === "array")
         void reply.header("etag", `"${textOf(fieldsOf("describe", description).version)}"`);
-      return answer({ ...changed, subject: subjectOf(name.text, changed.answer), reply }, body);
+      return answer({ outcome, description, subject: subjectOf(name.text, changed.answer), reply }, body);
     },
   });
 }
@@ -525,15 +525,11 @@ export async function readCounter(
 }
 
 /** Converts an outcome of `describe`, or of `info`, which begins with the same fields. */
-function counterOf(subject: Subject, description: OutcomeValue): CounterReply {
-  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${subject.key}`);
+function counterOf({ key, shard, position }: Subject, description: OutcomeValue): CounterReply {
+  if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${key}`);
   const { value, version } = fieldsOf("describe", description);
-  return {
-    ...subject,
-    value: valueText(subject.key, value) ?? "",
-    version: textOf(version) ?? "",
-    ...limitsOf(description),
-  };
+  const { min, max, expiresAtMs } = limitsOf(description);
+  return { key, value: valueText(key, value) ?? "", version: textOf(version) ?? "", min, max, expiresAtMs, shard, position };
 }
 
 export function limitsOf(description: OutcomeValue): z.infer<z.ZodObject<typeof limitFields>> {

@@ -1,12 +1,13 @@
 /** The HTTP server: counters, status and metrics on one port. */
 import { QuipuError } from "@quipu/core";
 import { keyRuleRoutes } from "./key-rules.ts";
-import type { ServerResponse } from "node:http";
+import type { Socket } from "node:net";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { SendingTurns, type WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
+import { pipelineOf } from "../clients/http-turns.ts";
 import { Overviews, type OverviewsOptions } from "../page/overviews.ts";
 import type { RespServer } from "../resp/resp-server.ts";
 import { createApplication, type HttpApplication } from "./application.ts";
@@ -72,8 +73,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   });
   application.addHook("onResponse", (request, reply, done) => {
     endTrace(request, reply);
-    const route = routeOf(request);
-    options.metrics.observeRequest(request.method, route, reply.statusCode, reply.elapsedTime, codeOf(reply));
+    options.metrics.observeRequest(request.method, routeOf(request), reply.statusCode, reply.elapsedTime, codeOf(reply));
     done();
   });
   addRoutes(application, options, "plans", [...planRoutes, ...planCustomerRoutes, ...passRoutes, ...planUsageRoutes]);
@@ -126,28 +126,23 @@ function asideOrClosing(application: HttpApplication, { aside }: HttpServerOptio
 }
 
 function routeOf(request: FastifyRequest): string {
-  return request.routeOptions.url ?? "(none)";
+  return request.route.url ?? "(none)";
 }
 
 export async function startHttpServer(options: HttpServerOptions, held: HeldPort): Promise<HttpServer> {
   const application = await createHttpApplication(options);
-  const unanswered = new Set<ServerResponse>();
-  application.server.on("request", (_request, response: ServerResponse) => {
-    const begin = (): void => {
-      unanswered.add(response);
-      response.on("close", () => unanswered.delete(response));
-    };
-    // A pipelined response has no socket until its turn, and gets no event if the connection closes before that.
-    if (response.socket === null) response.once("socket", begin);
-    else begin();
+  const sockets = new Set<Socket>();
+  application.server.on(options.tls === undefined ? "connection" : "secureConnection", (socket: Socket) => {
+    sockets.add(socket);
+    socket.once("close", () => sockets.delete(socket));
   });
   await held.handOver(application.server);
   return {
     port: held.port,
     endClients() {
-      const responses = [...unanswered];
+      const responses = [...sockets].flatMap((socket) => pipelineOf(socket).responses[0] ?? []);
       return () => {
-        for (const response of responses) if (unanswered.has(response)) response.destroy();
+        for (const response of responses) if (!response.closed) response.destroy();
       };
     },
     close: () => close(application, held, options.closeWaitMs ?? closeWaitMsDefault),

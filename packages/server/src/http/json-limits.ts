@@ -31,6 +31,23 @@ const escapedBytes = Uint8Array.from(
   (_, code) => JSON.stringify(String.fromCharCode(code)).length - 2,
 );
 
+/** The most bytes that one UTF-16 unit takes in JSON. */
+const unitBytesMax = 6;
+
+/** Throws like {@link measureReply}, but reads no text of a reply that is far below the limit. */
+export function checkReplySize(reply: unknown): void {
+  if (sizeMaxOf(reply) > defaultLimits.readBytesMax) measureReply(reply);
+}
+
+function sizeMaxOf(reply: unknown): number {
+  if (typeof reply === "string") return unitBytesMax * reply.length;
+  if (typeof reply !== "object" || reply === null) return 0;
+  let size = 0;
+  if (Array.isArray(reply)) for (const item of reply) size += itemBytes + sizeMaxOf(item);
+  else for (const name in reply) size += sizeMaxOf((reply as Record<string, unknown>)[name]);
+  return size;
+}
+
 /**
  * Returns the size of a reply as JSON, added to `before`, the size of the request's earlier replies. Throws INDOUBT if that
  * is too long. `isEscaped` is false if strings are sent in Base64.

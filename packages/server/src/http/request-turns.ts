@@ -5,33 +5,37 @@
 import type { Clock } from "@quipu/core";
 import type { FastifyRequest } from "fastify";
 import { Turns, type TurnTaker } from "../common/turns.ts";
-import { hasUser, userOf } from "./request-user.ts";
 
 /** Calls `work` in the request's turn, and charges its time. Never calls it if the client leaves before. */
 export type InTurn = (request: FastifyRequest, work: () => void) => void;
 
+const resolved = Promise.resolve();
+
 /** Only tests have no `shared` turns. */
 export function requestTurns(shared: Turns | undefined, clock: Pick<Clock, "monotonicMs" | "endOfTurn">): InTurn {
   const turns = shared ?? new Turns(clock);
-  const timed = async (work: () => void): Promise<void> => {
+  const run = (work: () => void, done?: () => void): void => {
     const beganMs = clock.monotonicMs();
     work();
+    const charge = (): void => {
+      turns.spendOnRequest(clock.monotonicMs() - beganMs);
+      done?.();
+    };
     // Handlers go on in microtasks. A tick that a microtask has queued comes after all of them.
-    await new Promise((resolve) => void Promise.resolve().then(() => process.nextTick(resolve)));
-    turns.spendOnRequest(clock.monotonicMs() - beganMs);
+    void resolved.then(() => process.nextTick(charge));
   };
   return (request, work) => {
-    if (!turns.isOver) return void timed(work);
+    if (!turns.isOver) return run(work);
     const { socket } = request.raw;
     if (socket.destroyed) return;
     const leave = (): void => turns.leave(taker);
     const taker: TurnTaker = {
       takeTurn() {
         socket.off("close", leave);
-        return timed(work);
+        return new Promise((resolve) => run(work, resolve));
       },
     };
     socket.once("close", leave);
-    turns.wait(taker, hasUser(request) ? userOf(request).name : undefined);
+    turns.wait(taker, request.user?.name);
   };
 }

@@ -53,20 +53,26 @@ const routesOfAllUsers: ReadonlySet<string> = new Set([
   ...commandPath.flatMap((url) => [`GET ${url}`, `POST ${url}`]),
 ]);
 
-const usersOfRequests = new WeakMap<FastifyRequest, User>();
-
-/** The value of {@link Users.changes} at the time when each request's user was identified. */
-const identifiedAt = new WeakMap<FastifyRequest, number>();
-
-export function userOf(request: FastifyRequest): User {
-  const user = usersOfRequests.get(request);
-  invariant(user !== undefined, "a request that no user sent reached the counters");
-  return user;
+declare module "fastify" {
+  // Fields, because a WeakMap with an entry for each request makes every garbage collection slow.
+  interface FastifyRequest {
+    /** The same as `routeOptions`, which builds a new object each time. */
+    route: FastifyRequest["routeOptions"];
+    /** Undefined if the request has no valid token, or is for a path that needs none. */
+    user: User | undefined;
+    /** The value of {@link Users.changes} at the time when the user was identified. */
+    identifiedAt: number | undefined;
+  }
 }
 
-/** False if the request has no valid token, or is for a path that needs none. */
-export function hasUser(request: FastifyRequest): boolean {
-  return usersOfRequests.has(request);
+/** Gives the requests of an application their fields. */
+export function decorateRequests(application: Pick<FastifyInstance, "decorateRequest">): void {
+  for (const field of ["route", "user", "identifiedAt"]) application.decorateRequest(field);
+}
+
+export function userOf({ user }: FastifyRequest): User {
+  invariant(user !== undefined, "a request that no user sent reached the counters");
+  return user;
 }
 
 /** Returns the request handler through which the user of `request` accesses counters. */
@@ -80,20 +86,20 @@ export function handlerOf(request: FastifyRequest, handler: RequestHandler): Req
  * route.
  */
 export function identify(request: FastifyRequest, users: Users): QuipuError | undefined {
-  const { url = "" } = request.routeOptions;
+  const { url = "" } = request.route;
   if (openPaths.has(url) || (pagePaths.has(url) && isReading(request))) return undefined;
   const found = users.areRequired ? findUser(request, users) : everyone;
   if (found instanceof QuipuError) return found;
-  usersOfRequests.set(request, found);
-  if (users.areRequired) identifiedAt.set(request, users.changes);
-  // No route matches, so the reply will be 404.
-  if (url === "") return undefined;
+  request.user = found;
+  if (users.areRequired) request.identifiedAt = users.changes;
+  // If no route matches, the reply will be 404.
+  if (url === "" || found.isAdmin) return undefined;
   return refusalFor(found, `${request.method} ${url}`);
 }
 
 /** Repeats {@link identify} if the users have changed since. */
 export function identifyAgain(request: FastifyRequest, users: Users): QuipuError | undefined {
-  return (identifiedAt.get(request) ?? users.changes) === users.changes ? undefined : identify(request, users);
+  return (request.identifiedAt ?? users.changes) === users.changes ? undefined : identify(request, users);
 }
 
 /**
@@ -110,7 +116,7 @@ export function endFormerAdmins(
   });
   server.once("close", stop);
   return (request, reply) => {
-    const user = usersOfRequests.get(request);
+    const { user } = request;
     if (user?.name !== adminName || user.tokenHash === undefined || request.raw.socket.destroyed) return;
     running.add(request);
     // A stream already has as many listeners as Node.js allows without a warning.
@@ -130,7 +136,7 @@ export function countConnection(
   { connections }: Users,
   clientsMax: number,
 ): QuipuError | undefined {
-  const [user, { socket }] = [usersOfRequests.get(request), request];
+  const { user, socket } = request;
   if (user !== undefined) holdForUser(socket, user.name);
   if (user?.tokenHash === undefined || socket.destroyed) return undefined;
   if (!connections.hasRoom(socket, user, clientsMax)) {
@@ -160,7 +166,7 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
   throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only read keys with its own prefixes (${prefixes})`);
 }
 
-function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError {
+function findUser({ raw: { headers } }: FastifyRequest, users: Users): User | QuipuError {
   const token = bearerToken(headers);
   if (token === undefined)
     return new QuipuError("UNAUTHENTICATED", "a token is required in the header Authorization: Bearer <token>");
@@ -172,6 +178,6 @@ function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError 
 }
 
 function refusalFor(user: User, route: string): QuipuError | undefined {
-  if (user.isAdmin || onKeys.test(route) || routesOfAllUsers.has(route)) return undefined;
+  if (onKeys.test(route) || routesOfAllUsers.has(route)) return undefined;
   return new QuipuError("NOT_PERMITTED", `only admins may do this, and user ${user.name} is not an admin`);
 }

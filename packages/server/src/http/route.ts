@@ -15,7 +15,7 @@ import type { OpenTransactions } from "../common/open-transactions.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { ApplicationOptions, HttpApplication } from "./application.ts";
-import { measureReply } from "./json-limits.ts";
+import { checkReplySize } from "./json-limits.ts";
 import { requestTurns } from "./request-turns.ts";
 import { handlerOf } from "./request-user.ts";
 
@@ -110,15 +110,25 @@ export function addRoutes(
     application.route({
       ...{ method, url, schema: { ...schema, tags: [tag], response } },
       ...(bodyLimit === undefined ? {} : { bodyLimit }),
-      handler: async (request, reply) => {
+      // It returns no promise, with which Fastify would watch the end of each response once more.
+      handler: (request, reply) => {
         const { params, query, body } = request;
-        const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
+        const headers = request.headers as ChangeHeaders;
+        const handler = handlerOf(request, node.replica);
         const nextTurn = (): Promise<void> => new Promise((resolve) => inTurn(request, resolve));
-        const result = await handle({ params, query, body, headers, handler, node, clock, nextTurn, request, reply });
-        if (!(result instanceof Readable)) measureReply(result);
-        return reply.send(result);
+        void answer(handle, { params, query, body, headers, handler, node, clock, nextTurn, request, reply });
       },
     });
+  }
+}
+
+async function answer(handle: Route["handle"], call: Call): Promise<void> {
+  try {
+    const result = await handle(call);
+    if (!(result instanceof Readable)) checkReplySize(result);
+    void call.reply.send(result);
+  } catch (error) {
+    void call.reply.send(error instanceof Error ? error : new Error(String(error)));
   }
 }
 

@@ -15,15 +15,20 @@ export interface WebRequest {
   readonly headers: IncomingHttpHeaders;
 }
 
+/** Most clients send the same `Host`, and parsing it is slow. */
+let lastOwnHost: string | undefined;
+
 /**
  * Returns the reason to refuse a request, or undefined if it is allowed. `allowedHosts` is the setting `allowed-hosts`,
  * in lower case.
  */
-export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: ReadonlySet<string>): string | undefined {
+export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: readonly string[]): string | undefined {
   const { host, origin } = headers;
-  const name = host === undefined ? undefined : hostNameOf(host);
-  if (host !== undefined && (name === undefined || !(isOurs(name) || allowedHosts.has(name)))) {
-    return `the Host header ${shown(host)} is not a known name of this server; ${advice(name)}`;
+  if (host !== undefined && host !== lastOwnHost) {
+    const name = hostNameOf(host);
+    if (name !== undefined && isOurs(name)) lastOwnHost = host;
+    else if (name === undefined || !allowedHosts.includes(name))
+      return `the Host header ${shown(host)} is not a known name of this server; ${advice(name)}`;
   }
   const site = headers["sec-fetch-site"];
   // Only browsers send this header. "none" means that the user entered the address.
@@ -37,7 +42,7 @@ export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: Rea
   }
   const page = urlOf(origin);
   const isSame = page !== undefined && hostsSeen(headers).some((seen) => isSameHost(page, seen));
-  if (isSame || (page !== undefined && allowedHosts.has(bare(page.hostname)))) return undefined;
+  if (isSame || (page !== undefined && allowedHosts.includes(bare(page.hostname)))) return undefined;
   return `the request came from a web page on ${shown(origin)}; ${advice(page === undefined ? undefined : bare(page.hostname))}`;
 }
 

@@ -3,14 +3,14 @@ import type { NodeStatus } from "@quipu/cluster";
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
 import type { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { WriteTimes } from "@quipu/shard";
-import { collectDefaultMetrics, Counter, Histogram, Registry } from "prom-client";
+import { collectDefaultMetrics, Registry } from "prom-client";
 import { DecisionCounts } from "./decision-counts.ts";
 import { registerFamily, registerHistograms } from "./families.ts";
+import { HttpRequests } from "./http-requests.ts";
 import { type ClientFigures, errorsOf, type Figures, metricTable, recordedMetrics } from "./metric-table.ts";
 
 /** The buckets range from the fdatasync of a fast NVMe disk to that of a failing one. */
 const syncMsBuckets = [0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 25, 100, 500, 2_000];
-const requestSecondsBuckets = [0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2, 10];
 
 /**
  * Gauges that prom-client names like counters, which parsers reject. `nodejs_active_handles` and similar metrics have
@@ -45,8 +45,7 @@ export class Metrics {
   readonly figures: Figures = { httpErrors: new Map(), decisions: this.decisions };
   readonly #registry = Registry.merge([(processRegistry ??= collectProcessMetrics())]);
   readonly #syncs = new DurationHistogram(syncMsBuckets);
-  readonly #requests: Counter;
-  readonly #requestSeconds: Histogram;
+  readonly #requests = new HttpRequests();
   /** The sources that are read once for each scrape. Each is undefined until the node has that part. */
   #status: (() => NodeStatus) | undefined;
   #clients: (() => ClientFigures) | undefined;
@@ -58,8 +57,8 @@ export class Metrics {
     registerHistograms(registry, syncs, [[{}, this.#syncs]]);
     const ofStages = Object.entries(this.writeTimes.stages).map(([stage, times]) => [{ stage }, times] as const);
     registerHistograms(registry, stages, ofStages);
-    this.#requests = new Counter({ ...requests, registers: [registry] });
-    this.#requestSeconds = new Histogram({ ...requestSeconds, buckets: requestSecondsBuckets, registers: [registry] });
+    registerFamily(registry, { ...requests, samples: (source) => source.counts }, this.#requests);
+    registerHistograms(registry, requestSeconds, this.#requests.durations);
     for (const family of Object.values(metricTable).flat()) registerFamily(registry, family, this.figures);
   }
 
@@ -99,9 +98,8 @@ export class Metrics {
    * reply is an error.
    */
   observeRequest(method: string, route: string, status: number, durationMs: number, code?: ErrorCode): void {
-    this.#requests.inc({ method, route, status: String(status) });
+    this.#requests.observe(method, route, status, durationMs);
     const { httpErrors } = this.figures;
     if (code !== undefined) httpErrors.set(code, (httpErrors.get(code) ?? 0) + 1);
-    this.#requestSeconds.observe({ method, route }, durationMs / 1000);
   }
 }
