@@ -25,6 +25,7 @@ import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHandOvers } from "./bench/groups/hand-overs.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
 import { benchmarkHolds } from "./bench/groups/holds.ts";
+import { benchmarkHttp, benchmarkHttpNodes } from "./bench/groups/http.ts";
 import { benchmarkImport } from "./bench/groups/import.ts";
 import { benchmarkScripts, benchmarkSortedSets } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
@@ -75,6 +76,8 @@ const groups = {
     benchmarkStart,
     "start of the packed server, and sizes of the packages (targets were missed when last measured)",
   ],
+  http: [benchmarkHttp, "additions, decisions and forward-auth over HTTP vs. bare Node.js"],
+  "http-nodes": [benchmarkHttpNodes, "forward-auth on any node vs. on the leader of the customer's shard"],
   tls: [benchmarkTls, "INCR over TLS vs. Redis"],
   cluster: [benchmarkClusterProtocols, "redis-benchmark on a cluster vs. a single Redis"],
   "cluster-sdk": [benchmarkClusterSdk, "the SDK on a cluster vs. etcd, ZooKeeper and Redis with replicas"],

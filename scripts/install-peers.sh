@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
-# FastAPI and Uvicorn, for the middleware; and the tools that build and check the Python package.
-# If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck and Ruff, into the user's cache.
+# FastAPI and Uvicorn, for the middleware; nginx, for forward-auth; and the tools that build and check the Python package.
+# If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck, Ruff, Caddy and Traefik, into the user's cache.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
@@ -15,15 +15,15 @@ if [ ! -e "$newest_redis_py/redis" ] && command -v micromamba >/dev/null; then
     echo "the newest redis-py could not be installed, so the Python package is tested only with Debian's" >&2
 fi
 
-# Debian lacks Helm, actionlint and Ruff. The version of Helm is fixed, because it packs the chart of a release.
+# Debian lacks Helm, actionlint, Ruff, Traefik and a recent Caddy. The version of Helm is fixed, because it packs the chart of a release.
 tools="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/tools"
-versions=(kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0 ruff=0.16.9)
+versions=(kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0 ruff=0.16.9 caddy=2.11.2 traefik=3.7.1)
 if [ "$(cat "$tools/versions" 2>/dev/null)" != "${versions[*]}" ] && command -v micromamba >/dev/null; then
   rm -rf "$tools"
   if timeout 120 micromamba create -y -q -p "$tools" --override-channels -c conda-forge "${versions[@]}"; then
     echo "${versions[*]}" >"$tools/versions"
   else
-    echo "${versions[*]} could not be installed; npm run check and the tests of the chart, the workflows and the release need them" >&2
+    echo "${versions[*]} could not be installed; npm run check and the tests of the proxies, the chart, the workflows and the release need them" >&2
   fi
 fi
 
@@ -35,6 +35,7 @@ declare -A program_of=(
   [zookeeper]=/usr/share/java/zookeeper.jar
   [postgresql-15]=/usr/lib/postgresql/15/bin/postgres
   [pgbouncer]=/usr/sbin/pgbouncer
+  [nginx]=/usr/sbin/nginx
   [faketime]=/usr/bin/faketime
   [prometheus]=/usr/bin/prometheus
   [swift-proxy]=/usr/bin/swift-proxy-server

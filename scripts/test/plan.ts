@@ -12,7 +12,7 @@ export const core: readonly RegExp[] = [
   /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|libraries|page|python|release-data|systemd)\.deep/,
   /server\/test\/redis-scripts\.deep/,
   // Plans: against the model, from the guide, and while leaders and workers are killed.
-  /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|sdk-plans)\.deep|examples\/test\/plans-demo\.deep/,
+  /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep|examples\/test\/plans-demo\.deep/,
   // The generated commands, the simulator, and the failpoints that prove that it finds bugs.
   /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism|scale|cluster-failpoints-\d+)\.deep/,
 ];

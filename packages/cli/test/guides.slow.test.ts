@@ -29,6 +29,7 @@ const others = [
   "history.md",
   "middleware.md",
   "plans.md",
+  "proxies.md",
   "recount.md",
   "testing.md",
 ];

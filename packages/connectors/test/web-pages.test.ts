@@ -64,7 +64,7 @@ describe("an HTTP request on a Redis port", () => {
 });
 
 describe("browser headers", () => {
-  const allowed = new Set(["app.example.com"]);
+  const allowed = ["app.example.com"];
   const own = "127.0.0.1:7380";
 
   test.each([

@@ -22,9 +22,12 @@ interface Request {
   readonly after?: readonly string[];
   readonly query?: string;
   readonly body?: object;
+  readonly headers?: readonly string[];
 }
 
 const scope = "docs-example";
+/** The SHA-256 of `scope`, which is also the API key of the examples. */
+const keyHash = "fcd3fcf3893605287a54c62e3923958dc854f3bad53754cff331cfd69510ecf5";
 /** Stands for the fencing token in a body. The shell has it in a variable. */
 const fence = `'"$FENCE"'`;
 /** The steps whose reply has a field that later steps need, and the shell variable that takes it. */
@@ -45,6 +48,7 @@ function requestsOf(key: string, id: string): Readonly<Record<string, Request>> 
   const taking = (delta: string): object => ({ amounts: [{ key, delta }] });
   const ofPlans = { after: ["applyPlans"] };
   const ofPass = { after: ["applyPlans", "admit"] };
+  const ofApiKey = { after: ["applyPlans", "addApiKey"] };
   const ofUsage = { after: ["applyPlans", "admit", "finishPass"] };
   const limits = {
     requests: { meter: "requests", rate: "600/minute" },
@@ -60,6 +64,13 @@ function requestsOf(key: string, id: string): Readonly<Record<string, Request>> 
     reportPass: { ...ofPass, body: { total: { tokens: 600 } } },
     finishPass: { ...ofPass, body: { total: { tokens: 1_200 } } },
     cancelPass: ofPass,
+    addApiKey: { ...ofPlans, body: { customer: "forwardAuth" } },
+    ...{ listApiKeys: ofApiKey, removeApiKey: ofApiKey },
+    forwardAuth: {
+      ...ofApiKey,
+      query: "keyHeader=X-API-Key",
+      headers: ["Quipu-Token: ${QUIPU_TOKEN:-any}", `X-API-Key: ${scope}`],
+    },
     setCounter: { body: { value: "100" } },
     ...{ getCounter: ofCounter, deleteCounter: ofCounter, getCounterAmounts: ofCounter },
     ...{ persistCounter: ofCounter, getCounterCurve: ofCounter },
@@ -118,13 +129,14 @@ export function exampleOf(
   const example = requests[operationId];
   if (example === undefined || (!needsToken && /Users?(?:Work)?$/.test(operationId))) return undefined;
   const lineOf = (step: string): string => {
-    const [{ method, path, takesIdempotencyKey }, { query, body }] = [
+    const [{ method, path, takesIdempotencyKey }, { query, body, headers }] = [
       routes.get(step) as ExampleRoute,
       requests[step] ?? {},
     ];
     const isOfPlans = path.startsWith("/v1/plans");
     const names = {
       key,
+      hash: keyHash,
       id: isOfPlans ? `'"$PASS"'` : id,
       prefix: `${scope}:${step === "deletePlans" ? "former" : "plans"}:`,
       name: path.startsWith("/v1/users") ? scope : id,
@@ -139,7 +151,7 @@ export function exampleOf(
     const command = [
       `curl -sS${method === "GET" ? "" : ` -X ${method}`} '${url}${query === undefined ? "" : `?${query}`}'`,
       ...(streams.has(step) ? ["-N --max-time 2"] : []),
-      ...(needsToken ? ['-H "Authorization: Bearer $QUIPU_TOKEN"'] : []),
+      ...(headers ?? (needsToken ? ["Authorization: Bearer $QUIPU_TOKEN"] : [])).map((header) => `-H "${header}"`),
       ...(takesIdempotencyKey && gives === undefined ? [`-H "Idempotency-Key: ${id}:${attempt}"`] : []),
       ...(body === undefined
         ? []

@@ -42,6 +42,10 @@ const key = { path: { key: "visits/Köln" } };
 const customer = { path: { customer: "use:{acme}" } };
 const plans = { path: { prefix: "ai:" } };
 const planned = { path: { prefix: "ai:", customer: "Köln/1" } };
+const adminSecret = "the-secret-of-the-first-user";
+const apiKey = { path: { prefix: "ai:", hash: "ab".repeat(32) } };
+/** Any header that the request has can name the customer. */
+const ofProxy = { ...plans, query: { trustedCustomerHeader: "User-Agent" }, headers: { "quipu-token": adminSecret } };
 const pass = (id: string) => ({ path: { ...planned.path, id } });
 const limits = {
   requests: { meter: "requests", rate: "2/day" },
@@ -197,6 +201,19 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   finishPass: [{ ...pass("a"), body: { total: { tokens: 20 } } }],
   cancelPass: [{ ...pass("b"), body: {} }],
   getCustomerPlan: [planned],
+  addApiKey: [
+    { ...apiKey, body: { customer: "proxied" } },
+    { ...apiKey, body: { customer: "other" }, status: 412 },
+  ],
+  listApiKeys: [plans],
+  forwardAuth: [
+    ofProxy,
+    { ...ofProxy, query: { keyHeader: "X-API-Key" }, status: 401 },
+    ofProxy,
+    { ...ofProxy, status: 429 },
+    { ...ofProxy, query: {}, status: 500 },
+  ],
+  removeApiKey: [apiKey],
   listRefusals: [planned],
   listPlanUsage: [
     { ...plans, query: { top: "10" } },
@@ -234,7 +251,6 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   removeUser: [{ path: { name: "shop" }, status: 204 }],
 };
 
-const adminSecret = "the-secret-of-the-first-user";
 let node: QuipuServer;
 let origin: string;
 

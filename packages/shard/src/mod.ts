@@ -62,7 +62,7 @@ export {
   summariesOf,
 } from "./requests/caller.ts";
 export { DelegatingHandler } from "./requests/delegating-handler.ts";
-export { type Answer, readNow, submit } from "./requests/promise-caller.ts";
+export { type Answer, readNow, readStale, submit } from "./requests/promise-caller.ts";
 export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
 export type { ShardSet } from "./requests/shard-set.ts";

@@ -4,13 +4,10 @@ import { formatCount, formatTable, printable } from "@quipu/platform/terminal/ta
 import { Command } from "commander";
 import { Document, visit } from "yaml";
 import { saveDownload } from "./output-file.ts";
-import { askNode, type NodeOptions, printResult, wholeNumber, withNodeOptions } from "./output.ts";
+import { askNode, printResult, wholeNumber } from "./output.ts";
+import { keysCommand } from "./plans-keys.ts";
+import { type CommonOptions, inDatabase, pathOf, segment, underPrefix } from "./plans-options.ts";
 import { readFileOrInput } from "./yaml-file.ts";
-
-interface CommonOptions extends NodeOptions {
-  readonly database: number;
-  readonly prefix: string;
-}
 
 /** A preview, a ranking and a new window each read all keys of the cluster. */
 const scanTimeoutMs = 600_000;
@@ -40,36 +37,10 @@ Examples:
     .addCommand(showCommand())
     .addCommand(setCommand())
     .addCommand(customerCommand())
+    .addCommand(keysCommand())
     .addCommand(usageCommand())
     .addCommand(refusedCommand())
     .addCommand(deleteCommand());
-}
-
-function inDatabase(name: string, description: string): Command {
-  const command = new Command(name).description(description);
-  return withNodeOptions(command.option("--database <N>", "database number, 0 to 15", wholeNumber(0, 15), 0));
-}
-
-const underPrefix = (name: string, description: string): Command =>
-  inDatabase(name, description).option("--prefix <PREFIX>", "prefix of the plans", "api:");
-
-type Query = Readonly<Record<string, string | number | boolean | readonly string[] | undefined>>;
-
-/** URLs drop a segment that is . or .., so the request would go to another route. */
-function segment(name: string): string {
-  if (/^\.{0,2}$/.test(name)) throw invalidConfiguration(`the name "${name}" cannot be sent over HTTP`);
-  return encodeURIComponent(name);
-}
-
-function pathOf(
-  { prefix, database }: Pick<CommonOptions, "prefix" | "database">,
-  rest = "",
-  query: Query = {},
-): string {
-  const pairs = Object.entries({ database, ...query } as Query).flatMap(([name, value]) =>
-    [value ?? []].flat().map((each): [string, string] => [name, String(each)]),
-  );
-  return `/v1/plans/${segment(prefix)}${rest}?${new URLSearchParams(pairs).toString()}`;
 }
 
 function applyCommand(): Command {

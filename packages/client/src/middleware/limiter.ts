@@ -1,13 +1,11 @@
 /** The part of middleware that is the same in every framework: it turns a request into a pass, or into its refusal. */
 import { checkOptions, type OptionNames } from "@quipu/core";
 import type { MeterAmounts } from "../passes/decision.ts";
-import { invalid, isValue, valueRule } from "../passes/input.ts";
+import { invalid } from "../passes/input.ts";
 import { type AdmitOptions, checkAdmitOptions } from "../passes/keeper.ts";
 import type { Pass } from "../passes/pass.ts";
 import type { Plans } from "../plans.ts";
-
-/** A header as frameworks return it. Only a single text is accepted. */
-type RequestText = string | readonly string[] | null | undefined;
+import { badValue, isSingle, problem, type Refusal, refusalOfPass, type RequestText } from "./refusals.ts";
 
 type OfRequest<Request, Value> = (request: Request) => Value | Promise<Value>;
 
@@ -40,13 +38,6 @@ const limiterOptions: OptionNames<LimiterOptions<never>> = {
   idleMs: true,
 };
 
-/** The response to a request that must not reach its handler. */
-export interface Refusal {
-  readonly status: number;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body: string;
-}
-
 /** Has neither field for a request that is skipped. */
 export interface Judgment {
   readonly pass?: Pass;
@@ -71,11 +62,11 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
   return async (request) => {
     if (skip !== undefined && (await skip(request)) === true) return {};
     const name = (await customer(request)) ?? "";
-    if (name === "") return problem(401, "Unauthorized", "The request names no customer.");
-    if (!isSingle(name)) return badValue("The customer");
+    if (name === "") return { refusal: problem(401, "Unauthorized", "The request names no customer.") };
+    if (!isSingle(name)) return { refusal: badValue("The customer") };
     const attributes: Record<string, string> = {};
     for (const [attribute, value] of Object.entries((await per?.(request)) ?? {})) {
-      if (!isSingle(value)) return badValue(`The ${attribute}`);
+      if (!isSingle(value)) return { refusal: badValue(`The ${attribute}`) };
       attributes[attribute] = value;
     }
     const pass = await plans.admit(name, await amountsOf(request, use, "use"), {
@@ -83,7 +74,7 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
       estimate: await amountsOf(request, estimate, "estimate"),
       ...terms,
     });
-    if (!pass.allowed) return refusal(pass.status, pass.headers, pass.problem as object);
+    if (!pass.allowed) return { refusal: refusalOfPass(pass) };
     pass.allowLateUsage();
     return { pass };
   };
@@ -98,23 +89,4 @@ async function amountsOf<Request>(
   const amounts: MeterAmounts | undefined = typeof option === "function" ? await option(request) : option;
   if (amounts === undefined) throw invalid(`${name} must return amounts, or {} for none`);
   return amounts;
-}
-
-/** Servers join the values of a repeated header with commas. As a name, each such list would have limits of its own. */
-function isSingle(value: RequestText): value is string {
-  return isValue(value as string) && !(value as string).includes(",");
-}
-
-/** It does not quote the value, which may be an API key. */
-function badValue(subject: string): Judgment {
-  return problem(400, "Bad Request", `${subject} must be given once, as ${valueRule}, and without a comma.`);
-}
-
-function problem(status: number, title: string, detail: string): Judgment {
-  return refusal(status, {}, { type: "about:blank", title, status, detail });
-}
-
-function refusal(status: number, headers: Readonly<Record<string, string>>, document: object): Judgment {
-  const all = { ...headers, "Content-Type": "application/problem+json" };
-  return { refusal: { status, headers: all, body: JSON.stringify(document) } };
 }

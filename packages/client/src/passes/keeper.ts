@@ -111,7 +111,14 @@ export class PassKeeper implements JobOwner {
     this.#ports = ports;
   }
 
-  admit(book: Book, customer: string, use: MeterAmounts, options: AdmitOptions): Promise<Pass> {
+  /** `mayCancel` tells whether the caller's own id can be canceled, because nobody is going to retry it. */
+  admit(
+    book: Book,
+    customer: string,
+    use: MeterAmounts,
+    options: AdmitOptions,
+    mayCancel?: () => boolean,
+  ): Promise<Pass> {
     return new Promise((resolve, reject) => {
       if (this.#phase !== "open") throw closedError("definite");
       checkAdmitOptions(options);
@@ -123,7 +130,7 @@ export class PassKeeper implements JobOwner {
       const isUsual = timeoutMs === defaults.timeoutMs && signal === undefined;
       const settle = (result: Decision | QuipuError): void => {
         // The application may be retrying its own id at this moment, and a cancellation would end that request.
-        const isCancelable = id === undefined;
+        const isCancelable = id === undefined || mayCancel?.() === true;
         const pass =
           result instanceof QuipuError
             ? this.#undecided(admission, care, isCancelable, result)

@@ -3,6 +3,7 @@
  * request certainly changed nothing (no connection was made, or it only reads), the gateway tries the next node.
  * Otherwise the client gets an error with outcome "unknown".
  */
+import { randomUUID } from "node:crypto";
 import {
   Agent,
   type ClientRequest,
@@ -20,8 +21,8 @@ import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthen
 import { guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { problemMediaType, problemOf, withError } from "quipudb/clients/http-problem";
 import { CountedResponse, inTurn, parseInSlices, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
-import { bearerToken } from "quipudb/http/bearer-token";
 import { plainTextRefusal } from "quipudb/http/client-connections";
+import { isForwardAuth, tokenIn } from "quipudb/http/request-token";
 import type { GatewayNode, ProxyOptions } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, idleHttpSocketsMax, unreadyMsMax } from "./limits.ts";
 import { TokenShares, tooManyWithToken } from "./token-shares.ts";
@@ -48,7 +49,7 @@ function isOfOneNode({ url = "" }: IncomingMessage): boolean {
 }
 
 /**
- * True if the request has no effect, and no body that a first attempt would consume, so it may be sent to several
+ * True if a repetition of the request has no effect, and it has no body that a first attempt would consume, so it may be sent to several
  * nodes. Commands have an effect also with GET: `/incr/visits`.
  */
 function isRepeatable(request: IncomingMessage): boolean {
@@ -56,6 +57,12 @@ function isRepeatable(request: IncomingMessage): boolean {
   if (isCommand(request)) return false;
   const hasBody = headers["transfer-encoding"] !== undefined || (headers["content-length"] ?? "0") !== "0";
   return (method === "GET" || method === "HEAD") && !hasBody;
+}
+
+/** Gives a forward-auth request an ID if its proxy has none to give, so that it counts once on any number of nodes. */
+function withRequestId(url: string): string {
+  if (!isForwardAuth(url) || /[?&]id=/.test(url)) return url;
+  return `${url}${url.includes("?") ? "&" : "?"}id=${randomUUID()}`;
 }
 
 /** A request that was sent to a node and is not fully answered. */
@@ -159,6 +166,7 @@ class Forwarding {
   readonly #shared: Shared;
   readonly #request: IncomingMessage;
   readonly #response: ServerResponse;
+  readonly #path: string;
   readonly #tried = new Set<GatewayNode>();
 
   constructor(options: ProxyOptions, shared: Shared, request: IncomingMessage, response: ServerResponse) {
@@ -166,10 +174,11 @@ class Forwarding {
     this.#shared = shared;
     this.#request = request;
     this.#response = response;
+    this.#path = withRequestId(request.url ?? "");
   }
 
   begin(): void {
-    const token = bearerToken(this.#request.headers);
+    const token = tokenIn(this.#request.headers, isForwardAuth(this.#path));
     if (token === undefined || this.#shared.shares.claimOnly(this.#request.socket, token)) this.#next();
     else this.#refuse(new QuipuError("OVERLOADED", tooManyWithToken));
   }
@@ -201,8 +210,8 @@ class Forwarding {
     const request = this.#request;
     const response = this.#response;
     const { http, isTls } = node.addresses;
-    const { method, url: path, rawHeaders } = request;
-    const options = { ...http, method, path, headers: passedOn(rawHeaders) };
+    const { method, rawHeaders } = request;
+    const options = { ...http, method, path: this.#path, headers: passedOn(rawHeaders) };
     const { id } = this.#options.nodes.pin;
     if (id !== undefined) options.headers.push(clusterHeader, id);
     const { agents } = this.#shared;

@@ -100,7 +100,7 @@ export class CountedResponse<Request extends IncomingMessage = IncomingMessage> 
       refuseLaterRequests(socket);
     pipeline.count(this.headBytes);
     pipeline.responses.push(this);
-    this.on("close", this.#leave);
+    this.on("close", () => this.#leave());
   }
 
   #leave(): void {

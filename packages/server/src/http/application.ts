@@ -11,14 +11,17 @@ import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { exactText } from "@quipu/protocol";
-import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import {
-  jsonSchemaTransform,
-  jsonSchemaTransformObject,
-  type ZodTypeProvider,
-} from "fastify-type-provider-zod";
+  fastify,
+  type FastifyBaseLogger,
+  type FastifyError,
+  type FastifyInstance,
+  type FastifyReply,
+  type FastifyRequest,
+} from "fastify";
+import { jsonSchemaTransform, jsonSchemaTransformObject, type ZodTypeProvider } from "fastify-type-provider-zod";
 import type { z } from "zod";
-import { problemOf, problemOfFailure, sendProblem, validationError } from "../clients/http-problem.ts";
+import { type Problem, problemOf, problemOfFailure, sendProblem, validationError } from "../clients/http-problem.ts";
 import { CountedResponse, inTurn, parseInSlices, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import type { Turns } from "../common/turns.ts";
@@ -34,6 +37,7 @@ import {
   identifyAgain,
   openPaths,
 } from "./request-user.ts";
+import { forwardAuthUrl } from "./request-token.ts";
 import { type InTurn, requestTurns } from "./request-turns.ts";
 import { serializerCompiler, validatorCompiler } from "./schema-compilers.ts";
 import { refusalOfPage } from "./web-pages.ts";
@@ -107,10 +111,13 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   const clients = options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) };
   admitClients(application.server, clients, options.tls);
   parseInSlices(application.server, options.tls !== undefined);
+  const refuse = refuser(options.log);
+  const goOnUnless = (refusal: QuipuError | undefined, reply: FastifyReply, done: () => void): void =>
+    refusal === undefined ? done() : void refuse(reply, problemOf(refusal));
   application.setErrorHandler((error: FastifyError, _request, reply) => {
     const problem = problemOfFailure(error);
     if (problem.status === 500) logInternalError(options.log, error, { protocol: "http" });
-    return sendProblem(reply, problem);
+    return refuse(reply, problem);
   });
   application.setNotFoundHandler((request, reply) =>
     sendProblem(
@@ -142,9 +149,17 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   return application;
 }
 
-function goOnUnless(refusal: QuipuError | undefined, reply: FastifyReply, done: () => void): void {
-  if (refusal === undefined) done();
-  else void sendProblem(reply, problemOf(refusal));
+/**
+ * Returns the function that sends a problem. A proxy shows it to the end user, who must not take a mistake in the proxy's
+ * configuration for one of its own. nginx hides the text, so it is logged.
+ */
+function refuser(log: Log): (reply: FastifyReply, problem: Problem) => FastifyReply {
+  const mistakes = new RareWarning(log, new NodeClock(), "cannot answer a proxy's forward-auth request");
+  return (reply, problem) => {
+    if (reply.request.route?.url !== forwardAuthUrl || problem.status >= 500) return sendProblem(reply, problem);
+    mistakes.warn({ reason: problem.detail });
+    return sendProblem(reply, { ...problem, status: 500 });
+  };
 }
 
 /**
@@ -152,7 +167,11 @@ function goOnUnless(refusal: QuipuError | undefined, reply: FastifyReply, done: 
  * token. The reply to a request without one closes the connection, so that its body is not awaited. The gateway relies
  * on that too.
  */
-function authenticator(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): (request: FastifyRequest, reply: FastifyReply) => QuipuError | undefined {
+function authenticator(
+  application: HttpApplication,
+  options: ApplicationOptions,
+  { slots }: HttpClients,
+): (request: FastifyRequest, reply: FastifyReply) => QuipuError | undefined {
   const { users, log } = options;
   const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
   const watchAdmin = endFormerAdmins(application, users);
@@ -169,7 +188,7 @@ function authenticator(application: HttpApplication, options: ApplicationOptions
       void reply.header("connection", "close");
       refuseLaterRequests(socket);
     }
-    if (refusal?.code === "UNAUTHENTICATED" && headers.authorization !== undefined) {
+    if (refusal?.code === "UNAUTHENTICATED" && (headers.authorization ?? headers["quipu-token"]) !== undefined) {
       failedLogins.warn({ protocol: "http", address: `${socket.remoteAddress}:${socket.remotePort}` });
     }
     return refusal;
@@ -202,14 +221,16 @@ function readStrictly(application: HttpApplication, inNodeTurn: InTurn): void {
 }
 
 /** Refuses a request that is meant for another cluster. Both a gateway and its client may have named one. */
-function refusalOfCluster({ headers }: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
+function refusalOfCluster({ headers, route }: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
   const named = headers[clusterHeader];
   const lineage = named === undefined ? undefined : options.lineage?.();
   if (lineage === undefined) return undefined;
   for (const value of String(named).split(",")) {
     // A replaced cluster refuses requests itself, and stays open to its operators.
     const problem = ClusterPin.ofHeader(value).check("this node", { ...lineage, isReplaced: false });
-    if (problem !== undefined) return new QuipuError("NOT_READY", problem);
+    // An end user can send this header through a proxy, which takes a node out of use when it is not ready.
+    if (problem !== undefined)
+      return new QuipuError(route.url === forwardAuthUrl ? "INVALID_ARGUMENT" : "NOT_READY", problem);
   }
   return undefined;
 }
@@ -227,7 +248,10 @@ const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
 function refusalOfForeignPage(request: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
   // Probes and load balancers may use any host name. They only learn that the process answers.
   if (options.users.areRequired || openPaths.has(request.route.url ?? "")) return undefined;
-  const refusal = refusalOfPage(request, options.allowedHosts?.() ?? []);
+  // A proxy passes on the end user's `Origin`, and its token shows that it is no page of another site.
+  const { method, headers } = request;
+  const page = request.route.url === forwardAuthUrl ? { method, headers: { host: headers.host } } : request;
+  const refusal = refusalOfPage(page, options.allowedHosts?.() ?? []);
   return refusal === undefined ? undefined : new QuipuError("ORIGIN_REFUSED", refusal);
 }
 

@@ -529,7 +529,16 @@ function counterOf({ key, shard, position }: Subject, description: OutcomeValue)
   if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${key}`);
   const { value, version } = fieldsOf("describe", description);
   const { min, max, expiresAtMs } = limitsOf(description);
-  return { key, value: valueText(key, value) ?? "", version: textOf(version) ?? "", min, max, expiresAtMs, shard, position };
+  return {
+    key,
+    value: valueText(key, value) ?? "",
+    version: textOf(version) ?? "",
+    min,
+    max,
+    expiresAtMs,
+    shard,
+    position,
+  };
 }
 
 export function limitsOf(description: OutcomeValue): z.infer<z.ZodObject<typeof limitFields>> {

@@ -9,13 +9,16 @@ import type { FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
 import { pipelineOf } from "../clients/http-turns.ts";
 import { Overviews, type OverviewsOptions } from "../page/overviews.ts";
+import { NodePasses } from "../plans/node-passes.ts";
 import type { RespServer } from "../resp/resp-server.ts";
+import { apiKeyRoutes } from "./api-keys.ts";
 import { createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
 import { clusterRoutes, openTransactionRoutes } from "./cluster.ts";
 import { counterRoutes } from "./counters.ts";
 import { customerRoutes } from "./customers.ts";
 import { registerEvents } from "./events.ts";
+import { forwardAuthRoute } from "./forward-auth.ts";
 import { holdRoutes } from "./holds.ts";
 import { lockRoutes } from "./locks.ts";
 import { curveRoute, dayRoute, registerOverview } from "./overview.ts";
@@ -73,10 +76,19 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   });
   application.addHook("onResponse", (request, reply, done) => {
     endTrace(request, reply);
-    options.metrics.observeRequest(request.method, routeOf(request), reply.statusCode, reply.elapsedTime, codeOf(reply));
+    options.metrics.observeRequest(
+      request.method,
+      routeOf(request),
+      reply.statusCode,
+      reply.elapsedTime,
+      codeOf(reply),
+    );
     done();
   });
   addRoutes(application, options, "plans", [...planRoutes, ...planCustomerRoutes, ...passRoutes, ...planUsageRoutes]);
+  const passes = new NodePasses(new NodeClock(), options.log);
+  application.addHook("onClose", () => passes.close());
+  addRoutes(application, options, "plans", [...apiKeyRoutes, forwardAuthRoute(passes)]);
   addRoutes(application, options, "counters", [...counterRoutes, summaryRoute()]);
   addRoutes(application, options, "customers", [...customerRoutes, ...windowRoutes]);
   addRoutes(application, options, "holds", holdRoutes);

@@ -1,14 +1,14 @@
 /** The routes that decide under a customer's plan: they admit a request, and take the reports of its pass. */
 import { createHash, randomUUID } from "node:crypto";
-import { decisionHeaders, decisionStatus, type Frozen, QuipuError, type ShownDecision } from "@quipu/core";
+import { decisionHeaders, decisionStatus, type Frozen, QuipuError } from "@quipu/core";
 import { machinesOf, type RequestHandler, submit } from "@quipu/shard";
-import { type Attribute, type Demand, type Operation, planLimits } from "@quipu/state";
+import { type Attribute, type Demand, planLimits } from "@quipu/state";
 import { z } from "zod";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
-import { fieldsOf, integerText, textOf } from "../common/outcome-values.ts";
+import { decisionOf, type NodeDecision } from "../plans/decisions.ts";
 import { defaultLifetimeMs } from "../resp/commands/passes.ts";
 import { encodeText } from "./counter-commands.ts";
-import { customerKey, customerParameters, limitRowOf, limitSchema, refusalVerdict } from "./plan-schemas.ts";
+import { customerKey, customerParameters, decimalOf, limitRowOf, limitSchema, refusalVerdict } from "./plan-schemas.ts";
 import { type Call, databaseQuery, int64Text, namedObject, type Route, route } from "./route.ts";
 
 const { amountMax, metersMax, idBytesMax, lifetimeMaxMs } = planLimits;
@@ -100,32 +100,15 @@ function attributesOf(per: Readonly<Record<string, string>> = {}): readonly Attr
   return Object.entries(per).map(([name, value]) => ({ name: encodeText(name), value: encodeText(value) }));
 }
 
-async function decide(handler: RequestHandler, operation: Operation, id: string | null): Promise<Decision> {
-  const { verdict, plan, isOpen, retryAfterMs, rest } = fieldsOf(
-    "decision",
-    (await submit(handler, operation)).outcome,
-  );
+function replyOf({ verdict, plan, isOpen, retryAfterMs, limits }: NodeDecision, id: string | null): Decision {
   return {
-    allowed: textOf(verdict) === "ALLOWED",
-    verdict: textOf(verdict) as Decision["verdict"],
-    plan: textOf(plan),
+    allowed: verdict === "ALLOWED",
+    verdict: verdict as Decision["verdict"],
+    plan,
     id,
-    isOpen: integerText(isOpen) === "1",
-    retryAfterMs: integerText(retryAfterMs),
-    limits: rest.map(limitRowOf),
-  };
-}
-
-function shown({ verdict, retryAfterMs, limits }: Decision): ShownDecision {
-  const number = (text: string | null): number | null => (text === null ? null : Number(text));
-  return {
-    verdict,
-    retryAfterMs: number(retryAfterMs),
-    limits: limits.map(({ size, left, credit, resetAfterMs, windowMs, ...others }) => ({
-      ...others,
-      ...{ size: number(size), left: number(left), credit: number(credit) },
-      ...{ resetAfterMs: number(resetAfterMs), windowMs: number(windowMs) },
-    })),
+    isOpen,
+    retryAfterMs: decimalOf(retryAfterMs),
+    limits: limits.map(limitRowOf),
   };
 }
 
@@ -163,15 +146,19 @@ async function admit(
   const needsId = (): boolean =>
     meters.some(({ estimate }) => estimate !== null) || mayTakeSlot(node.replica, database, key);
   const id = given.id ?? (needsId() ? randomUUID() : null);
-  const operation = {
+  const { outcome } = await submit(handler, {
     type: "admit",
-    ...{ database, key, meters, attributes: attributesOf(body.per) },
-    ...{ id: id === null ? null : encodeText(id), bornAtMs: given.bornAtMs },
+    database,
+    key,
+    meters,
+    attributes: attributesOf(body.per),
+    id: id === null ? null : encodeText(id),
+    bornAtMs: given.bornAtMs,
     lifetimeMs: Number(body.forMs ?? defaultLifetimeMs),
-  } as const;
-  const decision = await decide(handler, operation, id);
-  void reply.status(decisionStatus(decision.verdict)).headers(decisionHeaders(shown(decision)));
-  return decision.allowed ? decision : { ...decision, id: null };
+  });
+  const decision = decisionOf(outcome);
+  void reply.status(decisionStatus(decision.verdict)).headers(decisionHeaders(decision));
+  return replyOf(decision, decision.verdict === "ALLOWED" ? id : null);
 }
 
 const passParameters = customerParameters.extend({ id: passId.describe("The ID of the pass, percent-encoded") });
@@ -191,7 +178,7 @@ function reportRoute(
     headers: headerWith("Not needed, because this request is always safe to repeat"),
     body: schema.nullish(),
     reply: decisionReply,
-    handle({ params, query: { database }, body, handler }) {
+    async handle({ params, query: { database }, body, handler }) {
       const { total, estimate, use, per, atMs, forMs: lifetimeMs = defaultLifetimeMs } = body ?? {};
       const operation = {
         type: "report",
@@ -200,7 +187,7 @@ function reportRoute(
         ...{ meters: demandsOf(use, estimate, total), attributes: attributesOf(per) },
         ...{ bornAtMs: atMs === undefined ? null : Number(atMs), lifetimeMs: Number(lifetimeMs) },
       } as const;
-      return decide(handler, operation, params.id);
+      return replyOf(decisionOf((await submit(handler, operation)).outcome), params.id);
     },
   });
 }

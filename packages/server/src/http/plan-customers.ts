@@ -1,9 +1,9 @@
 /** The routes for one customer of plans: its plan, what is left of its limits, and its recent refusals. */
 import { readNow, submit } from "@quipu/shard";
-import { planLimits } from "@quipu/state";
 import { z } from "zod";
 import { errorOf, fieldsOf, integerText, textOf } from "../common/outcome-values.ts";
 import { readPlans } from "../plans/apply-plans.ts";
+import { decidedLimitOf } from "../plans/decisions.ts";
 import { encodeText } from "./counter-commands.ts";
 import {
   customerKey,
@@ -15,14 +15,13 @@ import {
   refusalVerdict,
 } from "./plan-schemas.ts";
 import { requireReading } from "./request-user.ts";
-import { database, databaseQuery, int64Text, namedObject, type Route, route, timeText } from "./route.ts";
+import { database, databaseQuery, int64Text, namedObject, repeatable, type Route, route, timeText } from "./route.ts";
 
 const attribute = z.string().regex(/^[^:]+:/, "expected an attribute, a colon and its value, such as key:k1");
 
 const limitsQuery = z.strictObject({
   database,
-  per: z
-    .preprocess((given) => (typeof given === "string" ? [given] : given), z.array(attribute).max(planLimits.metersMax))
+  per: repeatable(attribute)
     .optional()
     .describe("An attribute and its value, such as key:k1; can be repeated. Limits that need another are omitted"),
 });
@@ -74,7 +73,7 @@ export const planCustomerRoutes: readonly Route[] = [
       const operation = { type: "limits", database: query.database, key: customerKey(params), attributes } as const;
       const { plan, isOwnPlan, rest } = fieldsOf("limits", (await readNow(handler, operation)).outcome);
       const limits = rest.map((item) => ({
-        ...limitRowOf(item),
+        ...limitRowOf(decidedLimitOf(item)),
         wouldHaveRefused: integerText(fieldsOf("decidedLimit", item).rest[0]) ?? "0",
       }));
       return { customer: params.customer, plan: textOf(plan) ?? "", isOwnPlan: integerText(isOwnPlan) === "1", limits };

@@ -1,8 +1,8 @@
 /** The names and the rows of limits that the routes of plans share. */
 import type { Frozen } from "@quipu/core";
-import { type OutcomeValue, planLimits } from "@quipu/state";
+import { planLimits } from "@quipu/state";
 import { z } from "zod";
-import { fieldsOf, integerText, textOf } from "../common/outcome-values.ts";
+import type { DecidedLimit } from "../plans/decisions.ts";
 import { encodeText } from "./counter-commands.ts";
 import { int64Text } from "./route.ts";
 
@@ -45,17 +45,18 @@ export const limitSchema = z.object({
 
 export type LimitRow = Frozen<z.infer<typeof limitSchema>>;
 
-export function limitRowOf(item: OutcomeValue): LimitRow {
-  const { name, size, left, resetAfterMs, windowMs, credit, refusal, ...flags } = fieldsOf("decidedLimit", item);
+export const decimalOf = (number: number | null): string | null => (number === null ? null : String(number));
+
+export function limitRowOf(limit: DecidedLimit): LimitRow {
   return {
-    name: textOf(name) ?? "",
-    size: integerText(size),
-    left: integerText(left),
-    resetAfterMs: integerText(resetAfterMs),
-    windowMs: integerText(windowMs),
-    credit: integerText(credit),
-    refusal: textOf(refusal) as LimitRow["refusal"],
-    isEnforced: integerText(flags.isEnforced) === "1",
-    isShared: integerText(flags.isShared) === "1",
+    name: limit.name,
+    size: decimalOf(limit.size),
+    left: decimalOf(limit.left),
+    resetAfterMs: decimalOf(limit.resetAfterMs),
+    windowMs: decimalOf(limit.windowMs),
+    credit: decimalOf(limit.credit),
+    refusal: limit.refusal,
+    isEnforced: limit.isEnforced,
+    isShared: limit.isShared,
   };
 }

@@ -10,8 +10,8 @@ import { authorizingHandler, namingHandler } from "../users/authorizing-handler.
 import { adminName, everyone, type User } from "../users/rights.ts";
 import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
-import { bearerToken } from "./bearer-token.ts";
 import { holdForUser } from "./client-connections.ts";
+import { forwardAuthUrl, tokenIn } from "./request-token.ts";
 import { tracedHandler } from "./traces.ts";
 
 /** The paths that need no token, since probes and browsers that read the documentation have none. */
@@ -24,7 +24,8 @@ export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/
 export const pagePaths: ReadonlySet<string> = new Set(["/", "/page.js", "/page.css"]);
 
 /** Matches the routes whose commands the user's request handler checks key by key. */
-const onKeys = / \/v1\/(?:counters|key-rules|customers|windows|holds|locks|plans\/:prefix\/customers)\b/;
+const onKeys =
+  / \/v1\/(?:counters|key-rules|customers|windows|holds|locks|plans\/:prefix\/(?:customers|keys|forward-auth))\b/;
 
 /**
  * The routes for Redis commands written as a path, such as `/incr/visits`. No command has a digit in its name, so `/v1`
@@ -88,7 +89,8 @@ export function handlerOf(request: FastifyRequest, handler: RequestHandler): Req
 export function identify(request: FastifyRequest, users: Users): QuipuError | undefined {
   const { url = "" } = request.route;
   if (openPaths.has(url) || (pagePaths.has(url) && isReading(request))) return undefined;
-  const found = users.areRequired ? findUser(request, users) : everyone;
+  // A web page can make a browser send a GET, but not with a token.
+  const found = users.areRequired || url === forwardAuthUrl ? findUser(request, users) : everyone;
   if (found instanceof QuipuError) return found;
   request.user = found;
   if (users.areRequired) request.identifiedAt = users.changes;
@@ -166,14 +168,15 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
   throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only read keys with its own prefixes (${prefixes})`);
 }
 
-function findUser({ raw: { headers } }: FastifyRequest, users: Users): User | QuipuError {
-  const token = bearerToken(headers);
-  if (token === undefined)
-    return new QuipuError("UNAUTHENTICATED", "a token is required in the header Authorization: Bearer <token>");
+function findUser({ headers, route }: FastifyRequest, users: Users): User | QuipuError {
+  const isOfProxy = route.url === forwardAuthUrl;
+  const token = tokenIn(headers, isOfProxy);
+  const header = isOfProxy ? "Quipu-Token" : "Authorization: Bearer <token>";
+  if (token === undefined) return new QuipuError("UNAUTHENTICATED", `a token is required in the header ${header}`);
   const user = users.find(undefined, token);
   if (user !== undefined) return user;
   return users.areKnown
-    ? new QuipuError("UNAUTHENTICATED", "the token is invalid")
+    ? new QuipuError("UNAUTHENTICATED", `the token ${isOfProxy ? "in Quipu-Token " : ""}is invalid`)
     : new QuipuError("OVERLOADED", "the node is still loading its users; retry");
 }
 

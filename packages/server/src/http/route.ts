@@ -8,6 +8,7 @@ import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import type { Clock, Frozen } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { KeyEvents, RequestHandler } from "@quipu/shard";
+import { planLimits } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
@@ -74,7 +75,7 @@ export interface RouteSchema<Params, Query, Body, Reply> {
   /** Instead of `reply`: the media type of a text that the handler returns as a stream. */
   readonly textReply?: string;
   /** Other replies, by status. Every route may also answer with a problem document. */
-  readonly otherReplies?: Readonly<Record<number, z.ZodType>>;
+  readonly otherReplies?: Readonly<Record<number, object>>;
 }
 
 export interface Route<Params = unknown, Query = unknown, Body = unknown, Reply = unknown> extends RouteSchema<
@@ -154,6 +155,10 @@ export function namedObject<Shape extends z.ZodRawShape>(id: string, shape: Shap
 
 /** A number in a query. */
 export const integerBetween = (min: number, max: number) => z.coerce.number().int().min(min).max(max);
+
+/** A query parameter that can be given several times. */
+export const repeatable = (item: z.ZodString) =>
+  z.preprocess((given) => (typeof given === "string" ? [given] : given), z.array(item).max(planLimits.metersMax));
 
 export const cursorText = z.string().regex(/^\d{1,16}$/);
 

@@ -5,7 +5,7 @@
  *
  * Tokens have 256 random bits, so their unsalted SHA-256 is safe to store: no dictionary contains them.
  */
-import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
+import { hash as digest, randomBytes, timingSafeEqual } from "node:crypto";
 import { SystemEntry } from "@quipu/cluster";
 import { type Clock, invalidConfiguration, Listeners, namePattern, QuipuError } from "@quipu/core";
 import {
@@ -353,7 +353,7 @@ function newToken(): string {
 
 /** Returns the SHA-256 of a token in hexadecimal. */
 export function hashOf(token: string): string {
-  return createHash("sha256").update(token).digest("hex");
+  return digest("sha256", token);
 }
 
 /** True if `hashes` contains `hash`. It compares with all of them in constant time; all hashes have the same length. */

@@ -1,5 +1,5 @@
 /** Submits a request and returns a promise of its outcome and log position. */
-import { type Int64, type Lsn, QuipuError } from "@quipu/core";
+import { type Int64, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type Command, namesHold, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { Caller, RequestHandler } from "./caller.ts";
 
@@ -58,5 +58,12 @@ export function readNow(replica: RequestHandler, operation: ReadOperation): Prom
   }
   return new Promise((resolve, reject) => {
     replica.submit(new PromiseCaller(replica, resolve, reject), 0, { type: "read", operation });
+  });
+}
+
+/** Reads whatever this node's replica has, or that of another node if it has none. */
+export function readStale(replica: RequestHandler, operation: ReadOperation): Promise<Answer> {
+  return new Promise((resolve, reject) => {
+    replica.submit(new PromiseCaller(replica, resolve, reject), 0, { type: "readAfter", position: lsn(0), operation });
   });
 }

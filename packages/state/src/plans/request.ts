@@ -56,7 +56,7 @@ export const admitFields = {
   ...decisionFields,
   /** Null if the request is over with its admission, and is not remembered. */
   id: bytesOrNull,
-  /** Set if the node has given such a request an id, for the shared limits. */
+  /** Set if nobody will finish the request although it has an id: a node gives one for shared limits and for proxies. */
   isMomentary: codec.optional(codec.oneOf([true])),
 };
 
