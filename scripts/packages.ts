@@ -73,9 +73,11 @@ async function makeClient(): Promise<string> {
     ["cjs", "commonjs"],
   ] as const) {
     await build({
-      entryPoints: [path.join(client, "dist/mod.js")],
-      outfile: path.join(directory, folder, "index.js"),
+      entryPoints: { index: path.join(client, "dist/mod.js"), fetch: path.join(client, "dist/fetch/mod.js") },
+      outdir: path.join(directory, folder),
       bundle: true,
+      // Both entries then have the same classes.
+      splitting: format === "esm",
       format,
       platform: "node",
       target: "node20.19",
@@ -87,12 +89,16 @@ async function makeClient(): Promise<string> {
   copyReadme(path.join(client, "README.md"), directory);
   // A program with modules of both kinds gets each class once: there is one set of types, and Node.js loads the ES module
   // for require() too ("module-sync").
-  const types = `./commonjs/types/${copyDeclarations("client/dist/mod.d.ts", path.join(directory, "commonjs/types"))}`;
-  write(directory, "esm/index.d.ts", `export * from ".${types.replace(/\.d\.ts$/, ".js")}";\n`);
-  const entry = {
-    import: { types: "./esm/index.d.ts", default: "./esm/index.js" },
-    require: { types, "module-sync": "./esm/index.js", default: "./commonjs/index.js" },
+  const entryOf = (name: string, module: string) => {
+    const types = `./commonjs/types/${copyDeclarations(`client/dist/${module}.d.ts`, path.join(directory, "commonjs/types"))}`;
+    write(directory, `esm/${name}.d.ts`, `export * from ".${types.replace(/\.d\.ts$/, ".js")}";\n`);
+    return {
+      import: { types: `./esm/${name}.d.ts`, default: `./esm/${name}.js` },
+      require: { types, "module-sync": `./esm/${name}.js`, default: `./commonjs/${name}.js` },
+    };
   };
+  const entry = entryOf("index", "mod");
+  const fetchEntry = entryOf("fetch", "fetch/mod");
   write(directory, "package.json", {
     name: "quipudb-client",
     version,
@@ -102,8 +108,9 @@ async function makeClient(): Promise<string> {
     engines,
     // For tools that do not know `exports`.
     main: "./commonjs/index.js",
-    types,
-    exports: { ".": entry, "./package.json": "./package.json" },
+    types: entry.require.types,
+    typesVersions: { "*": { fetch: [fetchEntry.require.types] } },
+    exports: { ".": entry, "./fetch": fetchEntry, "./package.json": "./package.json" },
     sideEffects: false,
   });
   return directory;

@@ -11,10 +11,20 @@ import { openNode } from "quipudb/node/node";
 import { commandTable } from "quipudb/resp/commands/command-table";
 import { publicTypes } from "./public-types.ts";
 
-function typesOf(name: string): string {
+function typesOf(name: string, module: string = "mod"): string {
   const read = (file: string): string =>
     readFileSync(path.resolve(import.meta.dirname, "../../packages", file), "utf8");
-  return publicTypes(`${name}/dist/mod.d.ts`, read);
+  return publicTypes(`${name}/dist/${module}.d.ts`, read);
+}
+
+/** Leaves out the declarations that the report of the main entry has. */
+function ownTypesOfFetch(): string {
+  const shared = new Set(typesOf("client").trimEnd().split("\n\n"));
+  const own = typesOf("client", "fetch/mod")
+    .trimEnd()
+    .split("\n\n")
+    .filter((text) => !shared.has(text));
+  return `${own.join("\n\n")}\n`;
 }
 
 /** What `COMMAND INFO` and `COMMAND DOCS` tell clients about each command, without the prose. */
@@ -58,6 +68,7 @@ async function openApi(): Promise<string> {
 export async function apiReports(): Promise<Readonly<Record<string, string>>> {
   return {
     "api/quipudb-client.txt": typesOf("client"),
+    "api/quipudb-client-fetch.txt": ownTypesOfFetch(),
     "api/quipudb.txt": typesOf("server"),
     "api/commands.txt": commands(),
     "api/openapi.json": await openApi(),

@@ -13,6 +13,8 @@ export const core: readonly RegExp[] = [
   /server\/test\/redis-scripts\.deep/,
   // Plans: against the model, from the guide, and while leaders and workers are killed.
   /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep|examples\/test\/plans-demo\.deep/,
+  // The SDK for fetch: in workerd while a node is killed, in a browser, and from its guide.
+  /e2e\/test\/fetch-runtimes\.deep/,
   // The generated commands, the simulator, and the failpoints that prove that it finds bugs.
   /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism|scale|cluster-failpoints-\d+)\.deep/,
 ];

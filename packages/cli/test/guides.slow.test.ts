@@ -25,6 +25,7 @@ const others = [
   "from-redis.md",
   "orders-in-postgresql.md",
   "clients.md",
+  "fetch.md",
   "files.md",
   "history.md",
   "middleware.md",

@@ -3,8 +3,8 @@
  * Types are checked too: JavaScript has no compiler that does it.
  */
 import { checkOptions, type Int64, int64FromBigInt, isRecord, QuipuError } from "@quipu/core";
-import { utf8Length } from "@quipu/protocol";
-import { keyBytesMax, wordBytesMax } from "./options.ts";
+import { utf8Length } from "@quipu/protocol/resp";
+import { keyBytesMax, wordBytesMax } from "./limits.ts";
 
 /**
  * Checks that `key` can be sent as a key.

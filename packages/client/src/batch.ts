@@ -4,7 +4,7 @@
  */
 import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from "@quipu/core";
-import { ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
+import { ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol/resp";
 import type { Expectation } from "./connection.ts";
 import { type Limit, patiently } from "./deadline.ts";
 import type { Link } from "./link.ts";
@@ -13,24 +13,15 @@ import {
   isTransaction,
   itemsOf,
   type Operation,
-  type OperationResult,
   readResult,
   transaction,
   type TransactionWords,
 } from "./operations.ts";
-import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax, pipelinedPerBatchMax } from "./options.ts";
+import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax, pipelinedPerBatchMax } from "./limits.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
 import { repliesOfEach } from "./sharing.ts";
-
-export type Resolve = (result: OperationResult) => void;
-export type Reject = (error: QuipuError) => void;
-
-/**
- * How a call is sent: in a batch of the session; as a complete command outside the session; as such a command under an
- * idempotency key; or as a part of a transaction that several calls share.
- */
-export type Sending = "session" | "command" | { readonly idempotencyKey: string } | "sharer";
+import type { Reject, Resolve, Sending } from "./transport.ts";
 
 /** The sender of a batch. */
 export interface Lane {

@@ -1,7 +1,7 @@
 /** The calls for programs that load a lot of data, such as `quipu import`. They are retried like all others. */
 import { refuseOptions } from "./arguments.ts";
 import { namedResult, QuipuError } from "@quipu/core";
-import { replyText, type ReplyValue } from "@quipu/protocol";
+import { replyText, type ReplyValue } from "@quipu/protocol/resp";
 import { batchedCommand, type CommandWords, countedKeyAt, countedWords, enqueue, sendAlone } from "./commands.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, plainCommand, type Reply } from "./operations.ts";

@@ -6,11 +6,10 @@
  */
 import { type OptionNames, QuipuError } from "@quipu/core";
 import { checkRecord, checkSize, checkText, exactInt64, toInt64, isLonger, wordText } from "./arguments.ts";
-import type { Reject, Resolve, Sending } from "./batch.ts";
 import { type CallOptions, callOptions, countDown, type Limit } from "./deadline.ts";
-import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
-import { keyBytesMax } from "./options.ts";
+import { keyBytesMax } from "./limits.ts";
+import type { Key, Keys, Reject, Resolve, Sending, Transport } from "./transport.ts";
 
 export interface ChangeOptions extends CallOptions {
   /**
@@ -37,41 +36,47 @@ export interface Fence {
 }
 
 /** True if the change must be a separate request and not part of a batch. */
-export function needsOwnRequest(options: ChangeOptions): boolean {
-  return options.idempotencyKey !== undefined || options.fence !== undefined;
+export function needsOwnRequest({ session }: Transport, options: ChangeOptions): boolean {
+  return session === undefined || options.idempotencyKey !== undefined || options.fence !== undefined;
 }
 
 const uuid7 = /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}$/i;
 
 /**
- * Returns how to send a command under an idempotency key, and the words that precede it. The dispatcher adds the time of
+ * Returns how to send a command under an idempotency key, and the words that precede it. The transport adds the time of
  * the first attempt, so that no retry runs after the server has forgotten the key. A UUIDv7 has an earlier time already.
+ * Without a key, it generates one.
  */
-export function underKey(idempotencyKey: string): { readonly sending: Alone; readonly head: readonly string[] } {
+export function underKey(
+  transport: Transport,
+  idempotencyKey: string | undefined,
+): { readonly sending: Alone; readonly head: readonly string[] } {
+  if (idempotencyKey === undefined)
+    return { sending: { idempotencyKey: transport.uniqueId(), isGenerated: true }, head: [] };
   checkText(idempotencyKey, "an idempotency key");
   if (uuid7.test(idempotencyKey)) return { sending: "command", head: ["Q.ONCE", idempotencyKey] };
-  return { sending: { idempotencyKey }, head: [] };
+  return { sending: { idempotencyKey, isGenerated: false }, head: [] };
 }
 
 type Alone = Exclude<Sending, "session" | "sharer">;
 
 /** Sends a change for which {@link needsOwnRequest} is true. */
 export function sendOnce<Result>(
-  lanes: Lanes,
+  transport: Transport,
   operation: Operation,
   keys: readonly Key[],
   words: readonly (string | Uint8Array)[],
   options: ChangeOptions & Limit,
 ): Promise<Result> {
   // Always use an idempotency key, so that a retry gets the first reply even if the lock is lost in between.
-  const { idempotencyKey = lanes.uniqueId(), fence } = options;
-  const { sending, head } = underKey(idempotencyKey);
+  const { idempotencyKey, fence } = options;
+  const { sending, head } = underKey(transport, idempotencyKey);
   if (fence !== undefined) {
     checkRecord(fence, "a fence");
     checkText(fence.name, "a lock name");
   }
   const guard = fence === undefined ? [] : ["Q.FENCE", fence.name, digitsOf(fence.token)];
-  return send(lanes, operation, withFence(keys, fence), [...head, ...guard, ...words], sending, options);
+  return send(transport, operation, withFence(keys, fence), [...head, ...guard, ...words], sending, options);
 }
 
 /** The expiry of a counter; give at most one of the two. An expired counter is deleted, with its bounds. */
@@ -153,28 +158,30 @@ export function withFence(keys: readonly Key[], fence: Fence | undefined): reado
  * `otherKeys` be in other slots.
  */
 export function sendChange<Result>(
-  lanes: Lanes,
+  transport: Transport,
   operation: Operation,
   words: readonly [name: string, key: string, ...rest: readonly string[]],
   options: ChangeOptions & Limit,
   otherKeys: readonly string[] = [],
   key: string = words[1],
 ): Promise<Result> {
-  if (needsOwnRequest(options)) return sendOnce(lanes, operation, [key, ...otherKeys], words, options);
-  return send(lanes, operation, key, [`*${words.length}`, ...words], "session", options);
+  if (!needsOwnRequest(transport, options))
+    return send(transport, operation, key, [`*${words.length}`, ...words], "session", options);
+  if (operation.isRead === true) return sendAlone(transport, operation, key, words, options);
+  return sendOnce(transport, operation, [key, ...otherKeys], words, options);
 }
 
 /**
  * Sends a command as a separate request, outside the session. Sending it twice must be harmless.
  */
 export function sendAlone<Result>(
-  lanes: Lanes,
+  transport: Transport,
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
   limit?: Limit,
 ): Promise<Result> {
-  return send(lanes, operation, keys, words, "command", limit);
+  return send(transport, operation, keys, words, "command", limit);
 }
 
 /** An argument of a command: text, a number, or arbitrary bytes. */
@@ -232,25 +239,25 @@ export function refuseScript(name: string): void {
 }
 
 /** See {@link Client.run}. */
-export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOptions): Promise<Reply> {
+export function runCommand(transport: Transport, given: CommandWords, options: ChangeOptions): Promise<Reply> {
   const words = countedWords(given);
-  if (!needsOwnRequest(options)) {
+  if (!needsOwnRequest(transport, options)) {
     refuseScript(given[0]);
     const keys = [words[countedKeyAt] ?? ""];
-    const left = countDown(lanes.clock, options);
-    return send<Reply>(lanes, batchedCommand(words), keys, words, "session", options).catch((error: unknown) => {
+    const left = countDown(transport.clock, options);
+    return send<Reply>(transport, batchedCommand(words), keys, words, "session", options).catch((error: unknown) => {
       if (!(error instanceof QuipuError) || error.code !== "VALUE_TOO_LARGE" || error.outcome !== "definite")
         throw error;
       // The replies of a batch share one limit, which the other calls may have used up.
-      return send<Reply>(lanes, { ...plainCommand, stepShare: 1 }, keys, words, "session", left());
+      return send<Reply>(transport, { ...plainCommand, stepShare: 1 }, keys, words, "session", left());
     });
   }
   // Only the server knows which arguments are keys.
-  return sendOnce(lanes, plainCommand, words.slice(countedKeyAt), words.slice(1), options);
+  return sendOnce(transport, plainCommand, words.slice(countedKeyAt), words.slice(1), options);
 }
 
 function send<Result>(
-  lanes: Lanes,
+  transport: Transport,
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
@@ -263,13 +270,13 @@ function send<Result>(
       if (word instanceof Uint8Array) checkSize(word, "an argument");
       else checkText(word, "an argument");
     }
-    enqueue(lanes, operation, keys, words, sending, resolve as Resolve, reject, limit);
+    enqueue(transport, operation, keys, words, sending, resolve as Resolve, reject, limit);
   });
 }
 
-/** Gives a command whose words have been checked to its lane. Calls `resolve` or `reject` once. */
+/** Gives a command whose words have been checked to the transport. Calls `resolve` or `reject` once. */
 export function enqueue(
-  lanes: Lanes,
+  transport: Transport,
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
@@ -280,7 +287,7 @@ export function enqueue(
 ): void {
   let length = 0;
   for (const word of words) length += word.length;
-  const out = lanes.begin(operation, keys, words.length, resolve, reject, length, sending, limit);
+  const out = transport.begin(operation, keys, words.length, resolve, reject, length, sending, limit);
   for (const word of words) {
     if (typeof word === "string") out?.bulkText(word);
     else out?.bulk(word);

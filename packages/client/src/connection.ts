@@ -16,7 +16,7 @@ import {
   type ReplyValue,
   RespReplyParser,
   RespWriter,
-} from "@quipu/protocol";
+} from "@quipu/protocol/resp";
 import { type Address, type Endpoint } from "./endpoints.ts";
 import type { ClientPorts, ClientSocket } from "./ports.ts";
 import {

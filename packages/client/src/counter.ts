@@ -2,7 +2,6 @@
 import { type KeyRule, type KeyRuleOptions, keyRuleOptions, readKeyRule, setKeyRule, wordsOf } from "./rules.ts";
 import { checkOptions, type Int64, type OptionNames, QuipuError } from "@quipu/core";
 import { checkKey, notInt64, toInt64 } from "./arguments.ts";
-import type { Reject, Resolve } from "./batch.ts";
 import {
   type ChangeOptions,
   changeOptions,
@@ -20,8 +19,7 @@ import {
   sendOnce,
 } from "./commands.ts";
 import { type CallOptions, callOptions, checkLimit } from "./deadline.ts";
-import type { Lanes } from "./lanes.ts";
-import { type HistoryOptions, readHistory } from "./history.ts";
+import { type HistoryOptions, readHistory, type Searches } from "./history.ts";
 import {
   add,
   addWithin,
@@ -48,7 +46,7 @@ import type {
   RuleResult,
   ThrottleResult,
 } from "./results.ts";
-import type { SlowRequests } from "./slow-requests.ts";
+import type { Reject, Resolve, Transport } from "./transport.ts";
 import { rangeOptions, rangeWords, readWindows, type WindowRange } from "./windows.ts";
 
 /** Sent instead of an expected value: the counter must not exist. */
@@ -103,14 +101,14 @@ const expireConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } 
  */
 export class Counter {
   readonly key: string;
-  readonly #lanes: Lanes;
-  readonly #slow: SlowRequests;
+  readonly #transport: Transport;
+  readonly #slow: Searches;
 
   /** Use {@link Client.counter}. */
-  constructor(key: string, lanes: Lanes, slow: SlowRequests) {
+  constructor(key: string, transport: Transport, slow: Searches) {
     checkKey(key);
     this.key = key;
-    this.#lanes = lanes;
+    this.#transport = transport;
     this.#slow = slow;
   }
 
@@ -120,7 +118,8 @@ export class Counter {
    * @throws QuipuError OUT_OF_BOUNDS, OVERFLOW, NOT_AN_INTEGER: nothing changed
    */
   add(n: bigint | number = 1, options?: ChangeOptions): Promise<bigint> {
-    if (options !== undefined) return this.#change(add, options, changeOptions, () => ["INCRBY", digitsOf(n)]);
+    if (options !== undefined || this.#transport.session === undefined)
+      return this.#change(add, options ?? {}, changeOptions, () => ["INCRBY", digitsOf(n)]);
     return this.#submit<bigint>(add, 1, toInt64(n));
   }
 
@@ -202,7 +201,13 @@ export class Counter {
   /** Reads the usage of the open window and of each kept window ({@link RuleProperties.keep}). */
   async windows(range: WindowRange & CallOptions = {}): Promise<KeyWindows> {
     checkOptions(range, { ...rangeOptions, ...callOptions });
-    return await sendAlone(this.#lanes, readWindows, this.key, ["Q.WINDOWS", this.key, ...rangeWords(range)], range);
+    return await sendAlone(
+      this.#transport,
+      readWindows,
+      this.key,
+      ["Q.WINDOWS", this.key, ...rangeWords(range)],
+      range,
+    );
   }
 
   /**
@@ -213,13 +218,13 @@ export class Counter {
    */
   async available(options: CallOptions = {}): Promise<bigint | null> {
     checkOptions(options, callOptions);
-    return await sendAlone(this.#lanes, available, this.key, ["Q.AVAILABLE", this.key], options);
+    return await sendAlone(this.#transport, available, this.key, ["Q.AVAILABLE", this.key], options);
   }
 
   /** Reads the value, bounds, expiry, holds and grants. Null if the counter does not exist, unless it is a quota. */
   async info(options: CallOptions = {}): Promise<CounterInfo | null> {
     checkOptions(options, callOptions);
-    return await sendAlone(this.#lanes, infoOf(this.key), this.key, ["Q.INFO", this.key], options);
+    return await sendAlone(this.#transport, infoOf(this.key), this.key, ["Q.INFO", this.key], options);
   }
 
   /**
@@ -232,7 +237,7 @@ export class Counter {
   async history(options: HistoryOptions = {}): Promise<CounterHistory> {
     checkOptions(options, { sinceMs: true, untilMs: true, limit: true, ...callOptions });
     checkLimit(options);
-    return await this.#lanes.unfinished.wait(readHistory(this.#slow, this.key, options), options, "definite");
+    return await this.#transport.unfinished.wait(readHistory(this.#slow, this.key, options), options, "definite");
   }
 
   /**
@@ -255,9 +260,9 @@ export class Counter {
     value: bigint | number,
     options?: ChangeOptions,
   ): Promise<CompareAndSetResult> {
-    if (options !== undefined) {
+    if (options !== undefined || this.#transport.session === undefined) {
       const words = (): Words => ["Q.CAS", expected === null ? mustBeAbsent : digitsOf(expected), digitsOf(value)];
-      return this.#change(compareAndSet, options, changeOptions, words);
+      return this.#change(compareAndSet, options ?? {}, changeOptions, words);
     }
     const exact = expected === null ? null : toInt64(expected);
     return this.#submit<CompareAndSetResult>(compareAndSet, 2, exact, toInt64(value));
@@ -286,13 +291,13 @@ export class Counter {
   /** Reads this key's rule. Null if only prefix rules apply. */
   async rule(options: CallOptions = {}): Promise<KeyRule | null> {
     checkOptions(options, callOptions);
-    return await readKeyRule(this.#lanes, this.key, options);
+    return await readKeyRule(this.#transport, this.key, options);
   }
 
   /** Deletes the rule for this one key. Resolves to false if there was none. */
   async deleteRule(options: ChangeOptions = {}): Promise<boolean> {
     checkOptions(options, changeOptions);
-    return await sendChange(this.#lanes, whether, ["Q.RULE", "DEL", this.key, "EXACT"], options, [], this.key);
+    return await sendChange(this.#transport, whether, ["Q.RULE", "DEL", this.key, "EXACT"], options, [], this.key);
   }
 
   /** Sets when the counter expires. Resolves to false if it does not exist, or if the condition is not met. */
@@ -322,7 +327,7 @@ export class Counter {
     checkKey(key);
     const words = [options.onlyIfAbsent === true ? "RENAMENX" : "RENAME", this.key, key] as const;
     // The two keys may be on different shards, so a session cannot detect a retry.
-    return await sendOnce(this.#lanes, whether, [this.key, key], words, options);
+    return await sendOnce(this.#transport, whether, [this.key, key], words, options);
   }
 
   /**
@@ -337,7 +342,7 @@ export class Counter {
   ): Promise<Result> {
     checkOptions(options, names);
     const [name, ...rest] = words();
-    return await sendChange(this.#lanes, operation, [name, this.key, ...rest], options);
+    return await sendChange(this.#transport, operation, [name, this.key, ...rest], options);
   }
 
   /**
@@ -358,14 +363,15 @@ export class Counter {
         return;
       }
       // The batch resolves each kind of operation with the type that its method returns.
-      const words = this.#lanes.begin(
+      const words = this.#transport.begin(
         operation,
         this.key,
         2 + count,
         resolve as Resolve,
         reject as Reject,
         this.key.length,
-        "session",
+        // Without a session, only `get` comes here.
+        this.#transport.session === undefined ? "command" : "session",
         options,
       );
       if (words === undefined) return;

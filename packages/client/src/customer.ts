@@ -5,14 +5,14 @@
  *   const { keys } = await client.customer("{acme}").info();
  */
 import { checkOptions, namedResult } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { checkKey, checkText } from "./arguments.ts";
 import { type ChangeOptions, optionWords, sendAlone, sendOnce } from "./commands.ts";
 import { type CallOptions, callOptions } from "./deadline.ts";
-import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, readOnly, textOf } from "./operations.ts";
 import { counterInfoOf } from "./reads.ts";
 import { CustomerInfo, CustomerKey, type CustomerPeriod, PeriodResult } from "./results.ts";
+import type { Transport } from "./transport.ts";
 import { keyWindowsOf, rangeOptions, rangeWords, type WindowRange } from "./windows.ts";
 
 /** A billing period. */
@@ -69,13 +69,13 @@ function customerKeyOf(reply: ReplyValue): CustomerKey {
  */
 export class Customer {
   readonly name: string;
-  readonly #lanes: Lanes;
+  readonly #transport: Transport;
 
   /** Use {@link Client.customer}. */
-  constructor(name: string, lanes: Lanes) {
+  constructor(name: string, transport: Transport) {
     checkKey(name);
     this.name = name;
-    this.#lanes = lanes;
+    this.#transport = transport;
   }
 
   /**
@@ -113,7 +113,7 @@ export class Customer {
   async info(range: WindowRange & CallOptions = {}): Promise<CustomerInfo> {
     checkOptions(range, { ...rangeOptions, ...callOptions });
     return await sendAlone(
-      this.#lanes,
+      this.#transport,
       readCustomer,
       this.name,
       ["Q.CUSTOMER", this.name, ...rangeWords(range)],
@@ -142,6 +142,6 @@ export class Customer {
   ): Promise<Result> {
     checkOptions(options, { idempotencyKey: true, ...callOptions });
     // Not in a batch, because a large customer needs all the steps of a request.
-    return await sendOnce(this.#lanes, command, [this.name], [name, this.name, ...words], options);
+    return await sendOnce(this.#transport, command, [this.name], [name, this.name, ...words], options);
   }
 }

@@ -1,5 +1,5 @@
 /** Asks a node for the nodes of its cluster, and the slots that each of them leads (`Q.CLUSTER`). */
-import { replyText, type ReplyValue } from "@quipu/protocol";
+import { replyText, type ReplyValue } from "@quipu/protocol/resp";
 import type { Connection } from "./connection.ts";
 import { type Endpoint, linksMax } from "./endpoints.ts";
 import { itemsOf, readInteger } from "./operations.ts";

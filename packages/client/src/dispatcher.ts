@@ -11,21 +11,12 @@
  */
 import { Buffer } from "node:buffer";
 import { type ErrorCode, formatAddress, invariant, QuipuError } from "@quipu/core";
-import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import {
-  Attempt,
-  type AttemptOwner,
-  Batch,
-  BatchQueue,
-  type Form,
-  type KeyTimes,
-  type Lane,
-  type Reject,
-  type Sending,
-} from "./batch.ts";
+import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol/resp";
+import { Backoff } from "./backoff.ts";
+import { Attempt, type AttemptOwner, Batch, BatchQueue, type Form, type KeyTimes, type Lane } from "./batch.ts";
 import type { Connection } from "./connection.ts";
 import { type Ending, endingError, type Limit, patienceMs, patiently, watchLimit } from "./deadline.ts";
-import { Backoff, type Link } from "./link.ts";
+import type { Link } from "./link.ts";
 import { isTransaction, type Operation } from "./operations.ts";
 import {
   aloneInFlightMax,
@@ -34,13 +25,14 @@ import {
   operationOverheadBytes,
   operationsPerBatchMax,
   requestWordsMax,
-  type ResolvedOptions,
-} from "./options.ts";
+} from "./limits.ts";
+import type { ResolvedOptions } from "./options.ts";
 import type { AttemptResult, Pool } from "./pool.ts";
 import { isTemporary, replyErrorCode, replyQuipuError, shardErrorCode } from "./reply-errors.ts";
 import { Route } from "./route.ts";
 import { type Session, SessionSource } from "./session.ts";
 import { SharingLimit } from "./sharing.ts";
+import type { Reject, Sending } from "./transport.ts";
 
 /**
  * Operations that collect in a batch while it cannot be sent share its deadline; their own deadlines differ by at most

@@ -19,13 +19,12 @@ export interface Address {
   readonly pin: ClusterPin | undefined;
 }
 
-/** Protocols in addresses, and whether they use TLS. */
-const protocols: ReadonlyMap<string, boolean> = new Map([
-  ["quipu:", false],
-  ["redis:", false],
-  ["quipus:", true],
-  ["rediss:", true],
-]);
+/** The protocols that a client accepts, without and with TLS. Errors suggest the first of each. */
+export interface Protocols {
+  readonly plain: readonly string[];
+  readonly tls: readonly string[];
+  defaultPort(isTls: boolean): number;
+}
 
 const quipuPort = 7379;
 
@@ -43,9 +42,17 @@ export const linksMax: number = endpointsMax + clusterNodesMax;
  * `quipus://` uses TLS. `redis://` and `rediss://` mean the same. Errors do not quote the address, which may have a token.
  */
 export function parseAddress(address: string | readonly string[], defaultPort: number = quipuPort): Address {
+  return parseAddressOf(
+    { plain: ["quipu:", "redis:"], tls: ["quipus:", "rediss:"], defaultPort: () => defaultPort },
+    address,
+  );
+}
+
+/** Like {@link parseAddress}, with other protocols. */
+export function parseAddressOf(protocols: Protocols, address: string | readonly string[]): Address {
   const parts = (typeof address === "string" ? [address] : address)
     .flatMap(splitHosts)
-    .map((url) => parseOne(url, defaultPort));
+    .map((url) => parseOne(url, protocols));
   const [first] = parts;
   if (first === undefined) throw invalidConfiguration("no address was provided");
   const endpoints = new Map<string, Endpoint>();
@@ -91,25 +98,27 @@ interface OneAddress extends Omit<Address, "endpoints" | "pin"> {
   readonly endpoint: Endpoint;
 }
 
-function parseOne(url: string, defaultPort: number): OneAddress {
+function parseOne(url: string, protocols: Protocols): OneAddress {
+  const [plain = ""] = protocols.plain;
+  const [tls = ""] = protocols.tls;
   let parsed: URL;
   try {
     parsed = new URL(url);
   } catch (cause) {
-    throw invalidConfiguration("the address is not a URL like quipu://[:token@]host:port", cause);
+    throw invalidConfiguration(`the address is not a URL like ${plain}//[:token@]host:port`, cause);
   }
   // `localhost:7379` is a URL with the protocol `localhost:`.
   if (!url.includes("://")) {
-    throw invalidConfiguration("the address needs a protocol: quipu://host:port");
+    throw invalidConfiguration(`the address needs a protocol: ${plain}//host:port`);
   }
-  const isTls = protocols.get(parsed.protocol);
-  if (isTls === undefined) {
-    throw invalidConfiguration(`unknown protocol ${parsed.protocol}//, use quipu://, or quipus:// for TLS`);
+  const isTls = protocols.tls.includes(parsed.protocol);
+  if (!isTls && !protocols.plain.includes(parsed.protocol)) {
+    throw invalidConfiguration(`unknown protocol ${parsed.protocol}//, use ${plain}//, or ${tls}// for TLS`);
   }
   // Only URLs put brackets around an IPv6 address.
   const host = parsed.hostname.replace(/^\[(.*)\]$/, "$1");
   if (host === "") throw invalidConfiguration("the address has no host");
-  const port = parsed.port === "" ? defaultPort : Number(parsed.port);
+  const port = parsed.port === "" ? protocols.defaultPort(isTls) : Number(parsed.port);
   const [, database] = /^\/?(\d{0,5})$/.exec(parsed.pathname) ?? [];
   if (database === undefined || parsed.hash !== "") {
     throw invalidConfiguration("the address must end after the port, or after a database such as /3");

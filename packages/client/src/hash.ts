@@ -6,7 +6,6 @@ import { checkOptions } from "@quipu/core";
 import { checkKey } from "./arguments.ts";
 import { type ChangeOptions, changeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
 import { type CallOptions, callOptions } from "./deadline.ts";
-import type { Lanes } from "./lanes.ts";
 import {
   add,
   deleteCounter,
@@ -18,6 +17,7 @@ import {
   readInteger,
   readOnly,
 } from "./operations.ts";
+import type { Transport } from "./transport.ts";
 
 const addToField: Operation = operation("HINCRBY", add.read);
 const getField: Operation = readOnly("HGET", get.read);
@@ -44,13 +44,13 @@ const getAllFields: Operation = readOnly("HGETALL", (reply) => {
  */
 export class Hash {
   readonly key: string;
-  readonly #lanes: Lanes;
+  readonly #transport: Transport;
 
   /** Use {@link Client.hash}. */
-  constructor(key: string, lanes: Lanes) {
+  constructor(key: string, transport: Transport) {
     checkKey(key);
     this.key = key;
-    this.#lanes = lanes;
+    this.#transport = transport;
   }
 
   /**
@@ -72,7 +72,7 @@ export class Hash {
   async getAll(options: CallOptions = {}): Promise<ReadonlyMap<string, bigint>> {
     checkOptions(options, callOptions);
     // In a batch, this call would share the request's budget of steps with other calls, and could fail because of them.
-    return await sendAlone(this.#lanes, getAllFields, this.key, ["HGETALL", this.key], options);
+    return await sendAlone(this.#transport, getAllFields, this.key, ["HGETALL", this.key], options);
   }
 
   /** Sets the value of a field, and creates the field and the hash if they do not exist. */
@@ -97,6 +97,6 @@ export class Hash {
     options: ChangeOptions,
   ): Promise<Result> {
     checkOptions(options, changeOptions);
-    return await sendChange(this.#lanes, asked, words, options);
+    return await sendChange(this.#transport, asked, words, options);
   }
 }

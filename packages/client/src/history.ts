@@ -1,11 +1,10 @@
 /** Implements `counter.history()`, which lists the changes that led to a counter's value. */
 import { QuipuError } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { digitsOf } from "./commands.ts";
 import type { CallOptions } from "./deadline.ts";
 import { invalidReply, itemsOf, type Operation, readInteger, readOnly, readResult, textOf } from "./operations.ts";
 import { CounterChange, type ChangeAuthor, CounterHistory } from "./results.ts";
-import type { SlowRequests } from "./slow-requests.ts";
 
 export interface HistoryOptions extends CallOptions {
   /** The start of the period, in milliseconds since the Unix epoch. Default: a week ago. */
@@ -16,8 +15,13 @@ export interface HistoryOptions extends CallOptions {
   readonly limit?: number;
 }
 
+/** Sends reads that take seconds, so that no other call waits for them. */
+export interface Searches {
+  send(words: readonly string[]): Promise<ReplyValue>;
+}
+
 export async function readHistory(
-  requests: SlowRequests,
+  requests: Searches,
   key: string,
   { sinceMs, untilMs, limit }: HistoryOptions,
 ): Promise<CounterHistory> {

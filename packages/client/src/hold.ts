@@ -20,12 +20,13 @@ import {
 } from "./commands.ts";
 import { type CallOptions, callOptions, type Limit, patienceMs, patiently } from "./deadline.ts";
 import { ignoreFailure } from "./failures.ts";
-import { type Lanes, slotOf } from "./lanes.ts";
+import { slotOf } from "./key-slot.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
 import { holdInfoOf } from "./reads.ts";
 import { isOutage } from "./reply-errors.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
 import { holdEndsOf, sendSpread } from "./spread-holds.ts";
+import type { Transport } from "./transport.ts";
 import type { Unbooked } from "./unfinished.ts";
 import { WaitGroup } from "./wait-group.ts";
 
@@ -112,7 +113,7 @@ export class Hold implements AsyncDisposable {
   /** The total for each counter, by key, as opened or last grown. Empty for a handle from {@link Client.holdById}. */
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #amounts: Map<string, bigint>;
-  readonly #lanes: Lanes;
+  readonly #transport: Transport;
   /** True if all its counters are known to be in the slot of its id. */
   readonly #isTogether: boolean;
   /** True once it has ended, or a settlement may end it. */
@@ -121,11 +122,11 @@ export class Hold implements AsyncDisposable {
   readonly #bookings = new WaitGroup();
 
   /** Use {@link Client.hold} or {@link Client.holdById}. */
-  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
+  constructor(id: string, amounts: Map<string, bigint>, transport: Transport, isTogether = false) {
     this.#isTogether = isTogether;
     this.id = id;
     this.amounts = this.#amounts = amounts;
-    this.#lanes = lanes;
+    this.#transport = transport;
   }
 
   /**
@@ -145,9 +146,11 @@ export class Hold implements AsyncDisposable {
     const settlement = settlementOf(this.id, amounts, false);
     checkComplete(settlement, this.amounts.keys());
     const words = amountWords(amounts ?? {});
-    return await this.#lanes.unfinished.finish(() => this.#book<SettleResult>(settlement, words, options), options, [
-      settlement,
-    ]);
+    return await this.#transport.unfinished.finish(
+      () => this.#book<SettleResult>(settlement, words, options),
+      options,
+      [settlement],
+    );
   }
 
   /**
@@ -161,7 +164,7 @@ export class Hold implements AsyncDisposable {
     checkOptions(options, changeOptions);
     const words = ["PART", ...amountWords(totals)];
     const settlement = settlementOf(this.id, totals, true);
-    return await this.#lanes.unfinished.finish(() => this.#book<PartResult>(settlement, words, options), options, [
+    return await this.#transport.unfinished.finish(() => this.#book<PartResult>(settlement, words, options), options, [
       settlement,
     ]);
   }
@@ -190,8 +193,8 @@ export class Hold implements AsyncDisposable {
       if (this.#bookings.size > 0) await this.#bookings.wait();
       await this.#change<undefined>(releaseCommand, [], patientTerms(options));
     };
-    const { timeoutMs = this.#lanes.requestTimeoutMs } = options;
-    await this.#lanes.unfinished.finish(release, { ...options, timeoutMs });
+    const { timeoutMs = this.#transport.requestTimeoutMs } = options;
+    await this.#transport.unfinished.finish(release, { ...options, timeoutMs });
     this.#isOver = true;
   }
 
@@ -204,14 +207,14 @@ export class Hold implements AsyncDisposable {
     checkOptions(options, changeOptions);
     const words = ["Q.EXTEND", this.id, digitsOf(forMs)];
     // Sending it twice is harmless.
-    const send = needsOwnRequest(options) ? sendOnce : sendAlone;
-    return Number(await send<bigint>(this.#lanes, extendCommand, [this.id], words, options));
+    const send = needsOwnRequest(this.#transport, options) ? sendOnce : sendAlone;
+    return Number(await send<bigint>(this.#transport, extendCommand, [this.id], words, options));
   }
 
   /** Looks up the state and the amounts. Null if there is no such hold, or it ended more than an hour ago. */
   async info(options: CallOptions = {}): Promise<HoldInfo | null> {
     checkOptions(options, callOptions);
-    return await readHold(this.#lanes, this.id, options);
+    return await readHold(this.#transport, this.id, options);
   }
 
   /** Releases the hold unless it has been settled, or may have been. Never fails. */
@@ -225,7 +228,7 @@ export class Hold implements AsyncDisposable {
     if (!isPart) this.#isOver = true;
     this.#bookings.add();
     try {
-      if (!isPart && amounts !== null && this.amounts.size === 0) await checkCompleteById(this.#lanes, settlement);
+      if (!isPart && amounts !== null && this.amounts.size === 0) await checkCompleteById(this.#transport, settlement);
       return await this.#change<Result>(settleCommand, words, patientTerms(options), amounts ?? {});
     } catch (error) {
       // Unless the settlement was refused, a release would keep a retry from booking the usage.
@@ -247,13 +250,15 @@ export class Hold implements AsyncDisposable {
     const others = Object.keys(more).filter((key) => !this.amounts.has(key));
     const isTogether = this.#isTogether && (others.length === 0 || areTogether([this.id, ...others]));
     const all = [command.name, this.id, ...words] as const;
-    if (isTogether && !needsOwnRequest(options)) return sendChange(this.#lanes, command, all, options);
+    const isOwnRequest = needsOwnRequest(this.#transport, options);
+    if (isTogether && !isOwnRequest) return sendChange(this.#transport, command, all, options);
     const counters = [...this.amounts.keys(), ...others];
     // A batch detects a retry only within one shard.
-    const sent = needsOwnRequest(options)
-      ? sendChange<Result>(this.#lanes, command, all, options, counters)
-      : sendSpread<Result>(this.#lanes, command, all, counters, options);
-    if (command !== growCommand) holdEndsOf(this.#lanes).note(counters, sent);
+    const sent = isOwnRequest
+      ? sendChange<Result>(this.#transport, command, all, options, counters)
+      : sendSpread<Result>(this.#transport, command, all, counters, options);
+    if (command !== growCommand && this.#transport.session !== undefined)
+      holdEndsOf(this.#transport).note(counters, sent);
     return sent;
   }
 }
@@ -273,8 +278,8 @@ export function patientTerms(options: ChangeOptions): ChangeOptions & Limit {
   return terms;
 }
 
-function readHold(lanes: Lanes, id: string, limit: Limit): Promise<HoldInfo | null> {
-  return sendAlone(lanes, holdInfoOf(id), id, ["Q.HOLDINFO", id], limit);
+function readHold(transport: Transport, id: string, limit: Limit): Promise<HoldInfo | null> {
+  return sendAlone(transport, holdInfoOf(id), id, ["Q.HOLDINFO", id], limit);
 }
 
 /** @throws QuipuError INVALID_ARGUMENT if `amounts` are empty: the server would take that for all that is held. */
@@ -300,8 +305,8 @@ export function checkComplete({ holdId, amounts }: Unbooked, heldKeys: Iterable<
 }
 
 /** Like {@link checkComplete}, but asks the server for the counters. They never change during the life of a hold. */
-export async function checkCompleteById(lanes: Lanes, settlement: Unbooked): Promise<void> {
-  const held = await readHold(lanes, settlement.holdId, patiently);
+export async function checkCompleteById(transport: Transport, settlement: Unbooked): Promise<void> {
+  const held = await readHold(transport, settlement.holdId, patiently);
   checkComplete(settlement, Object.keys(held?.amounts ?? {}));
 }
 
@@ -315,7 +320,7 @@ export function amountWords(amounts: Amounts): readonly string[] {
   return words;
 }
 
-export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOptions): Promise<Hold> {
+export async function openHold(transport: Transport, amounts: Amounts, terms: HoldOptions): Promise<Hold> {
   const { forMs, id: given, owner, upTo = false } = terms;
   if (terms.idempotencyKey !== undefined && given === undefined) {
     const text =
@@ -323,7 +328,7 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
   const keys = Object.keys(amounts);
-  const id = given ?? newId(keys[0] ?? "", lanes.uniqueId());
+  const id = given ?? newId(keys[0] ?? "", transport.uniqueId());
   checkText(id, "a hold id");
   if (owner !== undefined) checkText(owner, "a hold owner");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
@@ -331,21 +336,21 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
   // A batch covers only one slot.
   const isTogether = areTogether([id, ...keys]);
   const send = (limit: ChangeOptions & Limit): Promise<readonly bigint[]> =>
-    needsOwnRequest(terms) || isTogether
-      ? sendChange(lanes, holdCommand, words, limit, keys)
-      : holdEndsOf(lanes).after(keys, limit, (own) => sendSpread(lanes, holdCommand, words, keys, own));
-  const release = (): Promise<void> => new Hold(id, new Map(), lanes).release({ timeoutMs: Infinity });
+    needsOwnRequest(transport, terms) || isTogether
+      ? sendChange(transport, holdCommand, words, limit, keys)
+      : holdEndsOf(transport).after(keys, limit, (own) => sendSpread(transport, holdCommand, words, keys, own));
+  const release = (): Promise<void> => new Hold(id, new Map(), transport).release({ timeoutMs: Infinity });
   const releaseIfUnwanted = (error: unknown): never => {
     // Opening it again is harmless, and keeps the release from overtaking the first request.
-    if (isUnwanted(error)) lanes.unfinished.forget(send(patientTerms(terms)).then(release));
+    if (isUnwanted(error)) transport.unfinished.forget(send(patientTerms(terms)).then(release));
     throw error;
   };
   const held = await (given === undefined
-    ? lanes.unfinished.take((onDoubt) => send({ onDoubt, ...terms }), release)
+    ? transport.unfinished.take((onDoubt) => send({ onDoubt, ...terms }), release)
     : send(terms).catch(releaseIfUnwanted));
   const totals = new Map<string, bigint>();
   keys.forEach((key, index) => totals.set(key, held[index] as bigint));
-  return new Hold(id, totals, lanes, isTogether);
+  return new Hold(id, totals, transport, isTogether);
 }
 
 /**

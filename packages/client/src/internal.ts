@@ -1,7 +1,7 @@
 /** The SDK's internal exports, for other packages of the workspace. The npm package does not include them. */
 export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
 export type { Endpoint } from "./endpoints.ts";
-export { batchesInFlightMax, keyBytesMax, operationsPerBatchMax, sessionsMax } from "./options.ts";
+export { batchesInFlightMax, keyBytesMax, operationsPerBatchMax, sessionsMax } from "./limits.ts";
 export type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents } from "./ports.ts";
 export { badValue, isSingle, problem, type Refusal, refusalOfPass } from "./middleware/refusals.ts";
 export { customerKey } from "./pass-commands.ts";

@@ -8,28 +8,31 @@
  * Order: a lane keeps the order of its own calls on a slot. If the last call on a slot is still open in another lane,
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
+import { Buffer } from "node:buffer";
 import crypto from "node:crypto";
 import type { Clock, QuipuError } from "@quipu/core";
-import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
-import { keySlot, slotCount } from "@quipu/routing";
-import type { Batch, Reject, Resolve, Sending } from "./batch.ts";
+import type { RespWriter } from "@quipu/protocol/resp";
+import { slotCount } from "@quipu/routing";
+import type { Batch } from "./batch.ts";
 import { checkLimit, endingError, isOwnLimit, type Limit } from "./deadline.ts";
 import type { ClusterNode } from "./discovery.ts";
 import { Dispatcher, OpenOperations } from "./dispatcher.ts";
+import { slotOf } from "./key-slot.ts";
 import { isTransaction, type Operation, transaction, type TransactionWords } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
 import { mayShare, mayShareHold } from "./sharing.ts";
+import {
+  everyKey,
+  type Keys,
+  type Reject,
+  type Resolve,
+  type Sending,
+  type SessionCalls,
+  type Transport,
+} from "./transport.ts";
 import { Turns } from "./turns.ts";
 import { Unfinished } from "./unfinished.ts";
-
-export type Key = string | Uint8Array;
-
-/** Stands for the keys of a call that keeps its order with all others. */
-export const everyKey: unique symbol = Symbol("every key");
-
-/** The keys on which a call keeps its order. It goes to the leader of the first. One too many only costs time. */
-export type Keys = string | readonly Key[] | typeof everyKey;
 
 /** A call on a hold that takes longer than this is probably waiting for a shard without a leader. */
 const holdLateMs = 500;
@@ -48,7 +51,9 @@ interface Overlapping {
   overlaps: boolean;
 }
 
-export class Lanes {
+export class Lanes implements Transport, SessionCalls {
+  readonly session: SessionCalls = this;
+  readonly allocate = (bytes: number): Uint8Array => Buffer.allocUnsafe(bytes);
   readonly unfinished: Unfinished;
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
@@ -105,7 +110,6 @@ export class Lanes {
     return Math.max(0, Math.floor(monotonicMs + this.#pool.clockOffsetMs));
   }
 
-  /** The deadline of a call that has none of its own. */
   get requestTimeoutMs(): number {
     return this.#options.requestTimeoutMs || Infinity;
   }
@@ -120,10 +124,6 @@ export class Lanes {
     return this.#options.ports.uniqueId?.() ?? crypto.randomUUID();
   }
 
-  /**
-   * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
-   * operation was rejected.
-   */
   begin(
     operation: Operation,
     keys: Keys,
@@ -356,19 +356,4 @@ function slotsOf(keys: Keys): number | readonly number[] {
   if (keys === everyKey) return Array.from({ length: slotCount }, (_, slot) => slot);
   const slots = keys.map(slotOf);
   return slots.every((slot) => slot === slots[0]) ? (slots[0] ?? slots) : slots;
-}
-
-/** Room for a usual key, so that finding its slot allocates nothing. */
-const scratch = new Uint8Array(256);
-const asciiMax = 0x7f;
-
-export function slotOf(key: Key): number {
-  if (typeof key !== "string") return keySlot(key);
-  const { length } = key;
-  for (let at = 0; at < length; at++) {
-    const unit = unitAt(key, at);
-    if (unit > asciiMax || at === scratch.length) return keySlot(encodeUtf8(key));
-    scratch[at] = unit;
-  }
-  return keySlot(scratch, 0, length);
 }

@@ -1,5 +1,6 @@
 /** Keeps a connection to one endpoint: connects, and reconnects with backoff after a loss, until it is closed. */
 import { QuipuError } from "@quipu/core";
+import { Backoff } from "./backoff.ts";
 import { Connection, type ConnectionEvents, helloOf } from "./connection.ts";
 import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
@@ -113,29 +114,5 @@ export class Link {
 
   #finish(): void {
     for (const done of this.#whenClosed.splice(0)) done();
-  }
-}
-
-/** The pause before another attempt: doubles each time, with jitter so that clients do not retry in step. */
-export class Backoff {
-  readonly #options: ResolvedOptions;
-  #ms: number;
-
-  constructor(options: ResolvedOptions) {
-    this.#options = options;
-    this.#ms = options.initialBackoffMs;
-  }
-
-  /** Returns a random time between half and all of the current pause, and doubles the pause up to its maximum. */
-  nextMs(): number {
-    const pause = this.#ms;
-    this.#ms = Math.min(this.#options.maxBackoffMs, pause * 2);
-    const half = Math.floor(pause / 2);
-    return half + this.#options.ports.random.below(pause - half + 1);
-  }
-
-  /** Returns to the first pause. Call it after a success. */
-  reset(): void {
-    this.#ms = this.#options.initialBackoffMs;
   }
 }

@@ -10,7 +10,7 @@
  * that it holds the lock. That is before the server gives the lock to others.
  */
 import { checkOptions, type Clock, QuipuError, sleep } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
 import {

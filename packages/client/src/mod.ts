@@ -13,14 +13,8 @@ export type {
   Verdict,
 } from "@quipu/core";
 export type { BalancerName } from "@quipu/routing";
-export {
-  type Client,
-  connect,
-  type HoldListOptions,
-  type ListOptions,
-  type LockListOptions,
-  type WindowListOptions,
-} from "./client.ts";
+export type { HoldListOptions, ListOptions, LockListOptions, WindowListOptions } from "./base-client.ts";
+export { type Client, connect } from "./client.ts";
 export type {
   ChangeOptions,
   CommandWords,

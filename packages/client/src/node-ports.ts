@@ -6,10 +6,9 @@ import { setImmediate } from "node:timers";
 import { connect as connectTls } from "node:tls";
 import { type Clock, SeededRandom } from "@quipu/core";
 import type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";
+import { setTimer } from "./timer.ts";
 
 const seedLimit = 2 ** 32;
-/** The longest delay of setTimeout, 25 days. With a longer one, it fires at once. */
-const timerMsMax = 2 ** 31 - 1;
 
 // Without noDelay a small batch would wait for the acknowledgement of the previous one (Nagle's algorithm, 40 ms).
 const socketOptions = { noDelay: true, keepAlive: true };
@@ -56,14 +55,7 @@ function attach(socket: Socket, events: SocketEvents): ClientSocket {
 const nodeClock: Clock = {
   monotonicMs: () => performance.now(),
   wallMs: () => Date.now(),
-  setTimer: (delayMs, callback) => {
-    let timer: ReturnType<typeof setTimeout>;
-    const wait = (leftMs: number): void => {
-      timer = leftMs > timerMsMax ? setTimeout(wait, timerMsMax, leftMs - timerMsMax) : setTimeout(callback, leftMs);
-    };
-    wait(delayMs);
-    return () => clearTimeout(timer);
-  },
+  setTimer,
   // Runs after the poll phase, when all received replies are processed and callers have made their next calls.
   endOfTurn: (callback) => {
     setImmediate(callback);

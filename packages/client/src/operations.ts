@@ -3,7 +3,7 @@
  * server's table, or short names there (`ADD` is `INCRBY`, `CAS` is `Q.CAS`).
  */
 import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
-import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol/resp";
 import { replyQuipuError } from "./reply-errors.ts";
 import {
   AddWithinResult,

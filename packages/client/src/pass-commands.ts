@@ -1,12 +1,8 @@
-/** Q.ADMIT and Q.REPORT: how passes reach a server over the Redis protocol, and how to read its decisions. */
-import process from "node:process";
-import { hasCode, QuipuError, resultFields, type Verdict } from "@quipu/core";
-import { encodeUtf8, type ReplyValue, type RespWriter } from "@quipu/protocol";
-import type { Reject, Resolve } from "./batch.ts";
-import { type Limit, patiently } from "./deadline.ts";
-import type { Lanes } from "./lanes.ts";
+/** Q.ADMIT and Q.REPORT: how to write them, and how to read their decisions. */
+import { hasCode, type QuipuError, resultFields, type Verdict } from "@quipu/core";
+import { encodeUtf8, type ReplyValue, type RespWriter } from "@quipu/protocol/resp";
 import { invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
-import type { Admission, Decision, LimitState, OnDecision, Pairs, PassPorts, Report } from "./passes/decision.ts";
+import type { Admission, Decision, LimitState, Pairs, Report } from "./passes/decision.ts";
 import { isOutage } from "./reply-errors.ts";
 import { withJson } from "./results.ts";
 
@@ -82,99 +78,57 @@ function decisionCommand(name: string): Operation {
   return { ...operation(name, read), isPipelined: true, waitsForKeys: true, weight: 32 };
 }
 
-const admitCommand = decisionCommand("Q.ADMIT");
-const reportCommand = decisionCommand("Q.REPORT");
-
-/** About what a request needs besides its key, for the limit on the memory of open calls. */
-const requestBytes = 256;
+export const admitCommand: Operation = decisionCommand("Q.ADMIT");
+export const reportCommand: Operation = decisionCommand("Q.REPORT");
 
 export function customerKey(prefix: string, customer: string): string {
   return `${prefix}{${customer}}`;
 }
 
-/** Returns the way of passes through `lanes`. */
-export function respPassPorts(lanes: Lanes): PassPorts {
-  return {
-    clock: lanes.clock,
-    serverTimeMs: (monotonicMs) => lanes.clusterTimeMs(monotonicMs),
-    uniqueId: () => lanes.uniqueId(),
-    admit(admission, limit, resolve, reject) {
-      sendAdmission(lanes, admission, true, limit, resolve, (error) => {
-        if (error.code !== "IDEMPOTENCY_EXPIRED" || error.outcome !== "definite")
-          return reject(lockout(error) ?? error);
-        // The id is new, so this machine has been suspended, or the cluster's time has jumped.
-        for (const lane of lanes.all) lane.doubtClock();
-        const leftMs = limit.timeoutMs - (lanes.clusterTimeMs(lanes.clock.monotonicMs()) - admission.atMs);
-        sendAdmission(lanes, admission, false, { ...limit, timeoutMs: Math.max(1, leftMs) }, resolve, reject);
-      });
-    },
-    report: (report, resolve, reject) => sendReport(lanes, report, resolve, reject),
-    isOutage: (error) => isOutage(error) || hasCode(error, "ABORTED", "NOT_READY"),
-    warn: (message) => process.emitWarning(message, "QuipuWarning"),
-  };
+/** True if a request has failed only because no server could serve it. */
+export function isPassOutage(error: QuipuError): boolean {
+  return isOutage(error) || hasCode(error, "ABORTED", "NOT_READY");
 }
 
-/** Returns the real error if an admission has timed out because its token is refused. That must not make requests free. */
-function lockout({ cause, outcome }: QuipuError): QuipuError | undefined {
-  for (let each = cause; each instanceof QuipuError; each = each.cause)
-    if (each.code === "UNAUTHENTICATED") return new QuipuError(each.code, each.message, { outcome });
-  return undefined;
+export function admissionWords({ use, estimate, per }: Admission, hasTime: boolean): number {
+  return (hasTime ? 8 : 6) + wordsOf(use) + wordsOf(estimate) + wordsOf(per);
 }
 
-function sendAdmission(
-  lanes: Lanes,
-  { prefix, customer, id, atMs, forMs, use, estimate, per }: Admission,
-  hasTime: boolean,
-  limit: Limit,
-  resolve: OnDecision,
-  reject: Reject,
-): void {
-  const words = (hasTime ? 8 : 6) + wordsOf(use) + wordsOf(estimate) + wordsOf(per);
-  const out = begin(lanes, admitCommand, customerKey(prefix, customer), words, limit, resolve, reject);
-  if (out === undefined) return;
+/** Writes Q.ADMIT for the customer `key`. `atMs` stands for the time in the admission; undefined sends none. */
+export function writeAdmission(out: RespWriter, key: string, admission: Admission, atMs: number | undefined): void {
+  const { id, forMs, use, estimate, per } = admission;
+  out.arrayHeader(admissionWords(admission, atMs !== undefined));
+  out.bulkText(admitCommand.name);
+  out.bulkText(key);
   out.bulkText("ID");
   out.bulkText(id);
-  if (hasTime) writeNumber(out, "AT", atMs);
+  if (atMs !== undefined) writeNumber(out, "AT", atMs);
   writeNumber(out, "FOR", forMs);
   writePairs(out, "USE", use);
   writePairs(out, "ESTIMATE", estimate);
   writePairs(out, "PER", per);
 }
 
-function sendReport(lanes: Lanes, report: Report, resolve: OnDecision, reject: Reject): void {
+export function reportWords({ admission: { use, per }, ending, isLate, totals, estimate }: Report): number {
+  const lateWords = !isLate ? 0 : ending === "CANCEL" ? 2 : 2 + wordsOf(use) + wordsOf(per);
+  return (ending === undefined ? 5 : 4) + wordsOf(totals) + wordsOf(estimate) + lateWords;
+}
+
+/** Like {@link writeAdmission}, for Q.REPORT. */
+export function writeReport(out: RespWriter, key: string, report: Report, atMs: number): void {
   const { admission, ending, isLate, totals, estimate } = report;
-  const { prefix, customer, id, atMs, forMs, use, per } = admission;
-  const bringsAmounts = isLate && ending !== "CANCEL";
-  const lateWords = (isLate ? 2 : 0) + (bringsAmounts ? wordsOf(use) + wordsOf(per) : 0);
-  const words = (ending === undefined ? 5 : 4) + wordsOf(totals) + wordsOf(estimate) + lateWords;
-  const out = begin(lanes, reportCommand, customerKey(prefix, customer), words, patiently, resolve, reject);
-  if (out === undefined) return;
-  out.bulkText(id);
-  if (ending === undefined) writeNumber(out, "FOR", forMs);
+  out.arrayHeader(reportWords(report));
+  out.bulkText(reportCommand.name);
+  out.bulkText(key);
+  out.bulkText(admission.id);
+  if (ending === undefined) writeNumber(out, "FOR", admission.forMs);
   else out.bulkText(ending);
   writePairs(out, "TOTAL", totals);
   writePairs(out, "ESTIMATE", estimate);
   if (isLate) writeNumber(out, "AT", atMs);
-  if (!bringsAmounts) return;
-  writePairs(out, "USE", use);
-  writePairs(out, "PER", per);
-}
-
-/** Writes the start of a command of `words` words, up to its key. Returns undefined if the call was rejected. */
-function begin(
-  lanes: Lanes,
-  command: Operation,
-  key: string,
-  words: number,
-  limit: Limit,
-  resolve: OnDecision,
-  reject: Reject,
-): RespWriter | undefined {
-  const out = lanes.begin(command, key, words, resolve as Resolve, reject, key.length + requestBytes, "command", limit);
-  out?.arrayHeader(words);
-  out?.bulkText(command.name);
-  out?.bulkText(key);
-  return out;
+  if (!isLate || ending === "CANCEL") return;
+  writePairs(out, "USE", admission.use);
+  writePairs(out, "PER", admission.per);
 }
 
 function wordsOf(pairs: Pairs): number {

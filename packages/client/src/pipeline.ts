@@ -4,7 +4,7 @@
  * here. Nothing is retried: the caller knows which commands are safe to repeat.
  */
 import { type Clock, formatAddress, QuipuError, withTimeout } from "@quipu/core";
-import { appendCommand, ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
+import { appendCommand, ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol/resp";
 import { Connection, type Handshake } from "./connection.ts";
 import { type Address, defaultUser, type Endpoint, parseAddress } from "./endpoints.ts";
 import { ignoreFailure } from "./failures.ts";

@@ -5,12 +5,12 @@ import { type ChangeOptions, type GrantOptions, type RevokeOptions, sendAlone } 
 import type { Counter } from "./counter.ts";
 import { Customer, type CustomerChangeOptions, type Period } from "./customer.ts";
 import { type CallOptions, callOptions, countDown } from "./deadline.ts";
-import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { customerKey, limitStateOf } from "./pass-commands.ts";
 import type { Attributes, LimitState } from "./passes/decision.ts";
 import { attributePairs, checkedAmount, checkName, invalid, namesOf, recordOf } from "./passes/input.ts";
 import { type GrantResult, type PeriodResult, type RevokeResult, withJson } from "./results.ts";
+import type { Transport } from "./transport.ts";
 
 /** What {@link PlanCustomer.set} changes. An omitted property stays as it is. */
 export interface CustomerSettings {
@@ -39,7 +39,7 @@ export interface CustomerLimits {
 /** What the customer needs of its plans. */
 export interface PlansAccess {
   readonly prefix: string;
-  readonly lanes: Lanes;
+  readonly transport: Transport;
   counter(key: string): Counter;
   get(options: CallOptions): Promise<PlansFile | null>;
 }
@@ -77,9 +77,9 @@ export class PlanCustomer {
   async set(settings: CustomerSettings, options: CallOptions = {}): Promise<void> {
     checkOptions(settings, { plan: true, period: true, paidMax: true });
     checkOptions(options, callOptions);
-    const { lanes } = this.#plans;
+    const { transport } = this.#plans;
     const { plan, period, paidMax = {} } = settings;
-    const left = countDown(lanes.clock, options);
+    const left = countDown(transport.clock, options);
     if (plan !== undefined && plan !== null) checkName(plan, "plan");
     if (period !== undefined) checkOptions(period, { every: true, zone: true, from: true });
     const caps = namesOf(paidMax, "paidMax").map((name) => {
@@ -89,8 +89,8 @@ export class PlanCustomer {
     });
     if (caps.length > 0) checkCaps(Object.keys(paidMax), await this.#plans.get(left()));
     if (plan !== undefined)
-      await sendAlone(lanes, planCommand, this.#key, ["Q.PLAN", this.#key, plan ?? "DEFAULT"], left());
-    if (period !== undefined) await new Customer(this.#key, lanes).setPeriod(period, left());
+      await sendAlone(transport, planCommand, this.#key, ["Q.PLAN", this.#key, plan ?? "DEFAULT"], left());
+    if (period !== undefined) await new Customer(this.#key, transport).setPeriod(period, left());
     for (const { name, max } of caps) await this.#counter(`${name}.paid`).setRule({ max, ...left() });
   }
 
@@ -98,7 +98,7 @@ export class PlanCustomer {
   async limits(options: { readonly per?: Attributes } & CallOptions = {}): Promise<CustomerLimits> {
     checkOptions(options, { per: true, ...callOptions });
     const per = Object.entries(recordOf<string>(attributePairs(options.per))).flatMap((pair) => ["PER", ...pair]);
-    return await sendAlone(this.#plans.lanes, limitsCommand, this.#key, ["Q.LIMITS", this.#key, ...per], options);
+    return await sendAlone(this.#plans.transport, limitsCommand, this.#key, ["Q.LIMITS", this.#key, ...per], options);
   }
 
   /**
@@ -120,14 +120,14 @@ export class PlanCustomer {
 
   /** Ends the billing period and starts a full one now, once for each `id`. See {@link Customer.newPeriod}. */
   newPeriod(id: string, options: CustomerChangeOptions = {}): Promise<PeriodResult> {
-    return new Customer(this.#key, this.#plans.lanes).newPeriod(id, options);
+    return new Customer(this.#key, this.#plans.transport).newPeriod(id, options);
   }
 
   async #credit<Options extends CreditOptions>(options: Options): Promise<[Counter, Omit<Options, "credit">]> {
     checkRecord(options, "the options");
     const { credit = "credit", ...rest } = options;
     checkName(credit, "credit");
-    const left = countDown(this.#plans.lanes.clock, rest as CallOptions);
+    const left = countDown(this.#plans.transport.clock, rest as CallOptions);
     const { timeoutMs, signal } = left();
     const file = await this.#plans.get({ ...(timeoutMs !== undefined && { timeoutMs }), ...(signal && { signal }) });
     if (!limitsOf(file).some(([, { then }]) => then === credit))

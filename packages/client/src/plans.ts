@@ -17,19 +17,19 @@ import {
   usageCsvRow,
   type UsageRow,
 } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { checkRecord, refuseOptions } from "./arguments.ts";
 import { optionWords, sendAlone } from "./commands.ts";
 import { type CallOptions, callOptions, checkLimit } from "./deadline.ts";
-import { everyKey, type Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, readInteger, readOnly, textOf } from "./operations.ts";
 import type { MeterAmounts } from "./passes/decision.ts";
 import { checkCustomer, checkPrefix, invalid } from "./passes/input.ts";
-import type { AdmitOptions, Book, PassKeeper } from "./passes/keeper.ts";
+import type { AdmitOptions, Book, Passes } from "./passes/keeper.ts";
 import type { Pass } from "./passes/pass.ts";
 import type { UnbookedPass } from "./passes/unbooked.ts";
 import { PlanCustomer, type PlansAccess } from "./plan-customer.ts";
 import { withJson } from "./results.ts";
+import { everyKey, type Transport } from "./transport.ts";
 
 export interface PlansOptions {
   /**
@@ -123,16 +123,16 @@ const noOptions: AdmitOptions = {};
 export class Plans {
   readonly prefix: string;
   readonly #book: Book;
-  readonly #lanes: Lanes;
-  readonly #keeper: PassKeeper;
+  readonly #transport: Transport;
+  readonly #keeper: Passes;
   readonly #access: PlansAccess;
 
   /** Use {@link Client.plans}. */
   constructor(
     prefix: string,
     options: PlansOptions,
-    lanes: Lanes,
-    keeper: PassKeeper,
+    transport: Transport,
+    keeper: Passes,
     counter: PlansAccess["counter"],
   ) {
     checkPrefix(prefix);
@@ -141,9 +141,9 @@ export class Plans {
     if (onUnbooked !== undefined && typeof onUnbooked !== "function") throw invalid("onUnbooked must be a function");
     this.prefix = prefix;
     this.#book = { prefix, onUnbooked };
-    this.#lanes = lanes;
+    this.#transport = transport;
     this.#keeper = keeper;
-    this.#access = { prefix, lanes, counter, get: (limit) => this.get(limit) };
+    this.#access = { prefix, transport, counter, get: (limit) => this.get(limit) };
   }
 
   /**
@@ -165,7 +165,11 @@ export class Plans {
   async finish(customer: string, id: string, totals: MeterAmounts = {}, options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions);
     checkLimit(options);
-    await this.#lanes.unfinished.wait(this.#keeper.end(this.#book, customer, id, "FINISH", totals), options, "unknown");
+    await this.#transport.unfinished.wait(
+      this.#keeper.end(this.#book, customer, id, "FINISH", totals),
+      options,
+      "unknown",
+    );
   }
 
   /**
@@ -176,7 +180,7 @@ export class Plans {
   async cancel(customer: string, id: string, options: CallOptions = {}): Promise<void> {
     checkOptions(options, callOptions);
     checkLimit(options);
-    await this.#lanes.unfinished.wait(this.#keeper.end(this.#book, customer, id, "CANCEL", {}), options, "unknown");
+    await this.#transport.unfinished.wait(this.#keeper.end(this.#book, customer, id, "CANCEL", {}), options, "unknown");
   }
 
   /**
@@ -187,7 +191,7 @@ export class Plans {
     checkRecord(pass, "the pass");
     checkOptions(options, callOptions);
     checkLimit(options);
-    await this.#lanes.unfinished.wait(this.#keeper.resend(pass), options, "unknown");
+    await this.#transport.unfinished.wait(this.#keeper.resend(pass), options, "unknown");
   }
 
   /**
@@ -217,15 +221,15 @@ export class Plans {
     const json = JSON.stringify({ ...plans, prefix }, (_, value: unknown) =>
       typeof value === "bigint" || (typeof value === "number" && !Number.isFinite(value)) ? String(value) : value,
     );
-    if (!preview) return await sendAlone(this.#lanes, applyCommand, everyKey, ["Q.PLANS", "APPLY", json], options);
+    if (!preview) return await sendAlone(this.#transport, applyCommand, everyKey, ["Q.PLANS", "APPLY", json], options);
     const words = ["Q.PLANS", "APPLY", json, "PREVIEW"];
-    return await sendAlone(this.#lanes, getCommand, [prefix], words, { timeoutMs: scanTimeoutMs, ...options });
+    return await sendAlone(this.#transport, getCommand, [prefix], words, { timeoutMs: scanTimeoutMs, ...options });
   }
 
   /** Reads the plans as they were last applied. Null if there are none. */
   async get(options: CallOptions = {}): Promise<PlansFile | null> {
     checkOptions(options, callOptions);
-    return await sendAlone(this.#lanes, getCommand, [this.prefix], ["Q.PLANS", "GET", this.prefix], options);
+    return await sendAlone(this.#transport, getCommand, [this.prefix], ["Q.PLANS", "GET", this.prefix], options);
   }
 
   /**
@@ -254,7 +258,7 @@ export class Plans {
     let cursor: string | undefined;
     do {
       const words = ["Q.USAGE", this.prefix, ...filter, ...optionWords("CURSOR", cursor)];
-      const page: UsagePage = await sendAlone(this.#lanes, usageCommand, [], words, limited);
+      const page: UsagePage = await sendAlone(this.#transport, usageCommand, [], words, limited);
       yield* page.rows;
       cursor = page.cursor;
     } while (cursor !== "0");
@@ -272,6 +276,6 @@ export class Plans {
     checkOptions(options, { limit: true, top: true, ...callOptions });
     const filter = [...optionWords("LIMIT", options.limit), ...optionWords("TOP", options.top)];
     const words = ["Q.PLANS", "REFUSED", this.prefix, ...filter];
-    return await sendAlone(this.#lanes, refusedCommand, [], words, { timeoutMs: scanTimeoutMs, ...options });
+    return await sendAlone(this.#transport, refusedCommand, [], words, { timeoutMs: scanTimeoutMs, ...options });
   }
 }

@@ -3,7 +3,7 @@
  * locks, and a scan for keys.
  */
 import { namedResult, type ResultFields, resultFields } from "@quipu/core";
-import { decodeUtf8, exactText, type ReplyValue } from "@quipu/protocol";
+import { decodeUtf8, exactText, type ReplyValue } from "@quipu/protocol/resp";
 import { invalidReply, itemsOf, notAnInteger, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { CounterInfo, type Grant, HoldInfo, type ListedLock, withJson } from "./results.ts";
 

@@ -1,6 +1,6 @@
 /** Converts error replies to QuipuErrors: by their first word, or by Redis' own texts if that word is `ERR`. */
 import { errorCatalogue, type ErrorCode, parseRefusalFields, QuipuError, splitRefusal } from "@quipu/core";
-import { encodeUtf8, type ReplyError } from "@quipu/protocol";
+import { encodeUtf8, type ReplyError } from "@quipu/protocol/resp";
 
 const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["OUTOFBOUNDS", "OUT_OF_BOUNDS"],
@@ -92,6 +92,13 @@ export function isOutage(error: unknown): error is QuipuError {
  */
 export function isRefusal(code: ErrorCode | undefined): boolean {
   return code === "OVERLOADED" || code === "NOQUORUM" || code === "READ_ONLY";
+}
+
+/** Returns the real error if a call has timed out because its token is refused. That must not make requests free. */
+export function lockout({ cause, outcome }: QuipuError): QuipuError | undefined {
+  for (let each = cause; each instanceof QuipuError; each = each.cause)
+    if (each.code === "UNAUTHENTICATED") return new QuipuError(each.code, each.message, { outcome });
+  return undefined;
 }
 
 // Errors for which a retry is useless: the address belongs to another kind of server, or no server listens there.

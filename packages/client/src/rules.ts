@@ -1,11 +1,10 @@
 /** Rules: settings for all counters whose key begins with a prefix, or for one key. */
 import { checkOptions, namedResult, type OptionNames } from "@quipu/core";
 import { RuleResult, withJson } from "./results.ts";
-import { replyText, type ReplyValue } from "@quipu/protocol";
+import { replyText, type ReplyValue } from "@quipu/protocol/resp";
 import { checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone } from "./commands.ts";
 import type { CallOptions } from "./deadline.ts";
-import { everyKey, type Lanes } from "./lanes.ts";
 import {
   deleteCounter,
   integersIn,
@@ -17,6 +16,7 @@ import {
   readOnly,
   set,
 } from "./operations.ts";
+import { everyKey, type Transport } from "./transport.ts";
 
 /**
  * The properties of a rule. An omitted property stays as it is. Null means no value, even if the rule of a shorter
@@ -122,7 +122,7 @@ const listCommand: Operation = readOnly("Q.RULE", (reply) =>
 
 /** Sets a rule. `rule` is its properties, or their text as in {@link ListedRule}. */
 export function setRule(
-  lanes: Lanes,
+  transport: Transport,
   prefix: string,
   rule: RuleProperties | string,
   options: RuleOptions,
@@ -133,7 +133,7 @@ export function setRule(
   const words = typeof rule === "string" ? rule.split(" ") : wordsOf(rule);
   // Setting a rule twice is harmless.
   return sendAlone(
-    lanes,
+    transport,
     setCommand,
     everyKey,
     ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])],
@@ -168,16 +168,20 @@ export function wordsOf(
   ];
 }
 
-export function deleteRule(lanes: Lanes, prefix: string, options: RuleOptions): Promise<boolean> {
+export function deleteRule(transport: Transport, prefix: string, options: RuleOptions): Promise<boolean> {
   const { force = false } = options;
   checkText(prefix, "a prefix");
-  return sendAlone(lanes, deleteCommand, everyKey, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])], options);
+  return sendAlone(transport, deleteCommand, everyKey, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])], options);
 }
 
-export async function listRules(lanes: Lanes, prefix: string, options: CallOptions): Promise<readonly ListedRule[]> {
+export async function listRules(
+  transport: Transport,
+  prefix: string,
+  options: CallOptions,
+): Promise<readonly ListedRule[]> {
   // Changes of rules keep their order with every key, so any one key keeps the list in order with them.
   const rules = await sendAlone<readonly ReplyValue[]>(
-    lanes,
+    transport,
     listCommand,
     [prefix],
     ["Q.RULE", "LIST", prefix],
@@ -204,8 +208,8 @@ const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
   "WARN ABOVE": "warnAbove",
 };
 
-export async function readKeyRule(lanes: Lanes, key: string, options: CallOptions): Promise<KeyRule | null> {
-  const lines = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, key, ["Q.RULE", "SHOW", key], options);
+export async function readKeyRule(transport: Transport, key: string, options: CallOptions): Promise<KeyRule | null> {
+  const lines = await sendAlone<readonly ReplyValue[]>(transport, listCommand, key, ["Q.RULE", "SHOW", key], options);
   const own = lines.flatMap((line) => {
     const { property = null, value = null, prefix } = namedResult("ruleLine", itemsOf(line));
     const [name, text] = [keyRuleNames[replyText(property) ?? ""], replyText(value)];

@@ -3,7 +3,7 @@
  * contains the expiry, so the server can refuse it forever afterwards, instead of forgetting it.
  */
 import { type Clock, invalidConfiguration, namedResult, type QuipuError } from "@quipu/core";
-import { encodeCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { encodeCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol/resp";
 import type { Expectation } from "./connection.ts";
 import { itemsOf } from "./operations.ts";
 import { isTemporary, notQuipu, replyErrorCode, replyQuipuError } from "./reply-errors.ts";

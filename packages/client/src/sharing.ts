@@ -3,7 +3,7 @@
  * calls on holds, so the shards prepare, decide and remember one instead of many. If that is refused, it has changed nothing, and each of them is sent
  * alone (`Dispatcher`). So each still fails by itself.
  */
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { add, itemsOf, type TransactionWords } from "./operations.ts";
 
 /** The most transactions in one batch. Beyond some dozens, nearly all the work is that for each key. */

@@ -4,7 +4,7 @@
  * lost.
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import type { Connection } from "./connection.ts";
 import type { Link } from "./link.ts";
 import { type Operation, readResult } from "./operations.ts";

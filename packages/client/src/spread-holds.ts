@@ -3,15 +3,13 @@
  * gets the first reply, and no idempotency key outlives the session. They share their steps (`sharing.ts`), and those
  * of different holds do not wait for each other.
  */
-import { Buffer } from "node:buffer";
 import { QuipuError } from "@quipu/core";
-import { RespWriter } from "@quipu/protocol";
+import { RespWriter } from "@quipu/protocol/resp";
 import { checkText } from "./arguments.ts";
-import type { Resolve } from "./batch.ts";
 import { countDown, type Limit } from "./deadline.ts";
 import { ignoreFailure } from "./failures.ts";
-import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, transaction } from "./operations.ts";
+import type { Resolve, SessionCalls, Transport } from "./transport.ts";
 
 /** Room for a usual call. Node.js takes so small a buffer from its pool. */
 const usualBytes = 384;
@@ -27,16 +25,16 @@ function transactionOf(command: Operation): Operation {
 
 const transactions = new Map<Operation, Operation>();
 
-/** Sends a command on the hold `words[1]`, which changes `counters`. */
+/** Sends a command on the hold `words[1]`, which changes `counters`. The transport must have a session. */
 export function sendSpread<Result>(
-  lanes: Lanes,
+  transport: Transport,
   command: Operation,
   words: readonly [name: string, id: string, ...rest: readonly string[]],
   counters: readonly string[],
   limit: Limit,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
-    const out = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes), usualBytes);
+    const out = new RespWriter(3, transport.allocate, usualBytes);
     out.bulkText(`*${words.length}`);
     for (const word of words) {
       checkText(word, "an argument");
@@ -45,7 +43,13 @@ export function sendSpread<Result>(
     const operation = transactions.get(command) ?? transactionOf(command);
     transactions.set(command, operation);
     const encoded = { keys: [words[1], ...counters], words: 1 + words.length, body: out.take(), asked: [command] };
-    lanes.sendOnHold(operation, encoded, resolve as Resolve, (error) => reject(withoutIndex(error)), limit);
+    (transport.session as SessionCalls).sendOnHold(
+      operation,
+      encoded,
+      resolve as Resolve,
+      (error) => reject(withoutIndex(error)),
+      limit,
+    );
   });
 }
 
@@ -60,12 +64,12 @@ function withoutIndex(error: QuipuError): QuipuError {
  * refused hold waits for that.
  */
 export class HoldEnds {
-  readonly #lanes: Lanes;
+  readonly #transport: Transport;
   /** By counter: resolves when the ends that were sent so far have their answers. */
   readonly #open = new Map<string, Promise<void>>();
 
-  constructor(lanes: Lanes) {
-    this.#lanes = lanes;
+  constructor(transport: Transport) {
+    this.#transport = transport;
   }
 
   /** Notes a settlement or a release that is on its way. */
@@ -84,7 +88,7 @@ export class HoldEnds {
   after<Result>(counters: readonly string[], limit: Limit, send: (limit: Limit) => Promise<Result>): Promise<Result> {
     const earlier = counters.map((key) => this.#open.get(key));
     if (earlier.every((each) => each === undefined)) return send(limit);
-    const { clock, requestTimeoutMs, unfinished } = this.#lanes;
+    const { clock, requestTimeoutMs, unfinished } = this.#transport;
     const left = countDown(clock, { timeoutMs: requestTimeoutMs, ...limit });
     return send(limit).catch(async (error: unknown) => {
       const key = error instanceof QuipuError && error.code === "OUT_OF_BOUNDS" ? error.refusal?.key : undefined;
@@ -96,10 +100,10 @@ export class HoldEnds {
   }
 }
 
-const endsOfClients = new WeakMap<Lanes, HoldEnds>();
+const endsOfClients = new WeakMap<Transport, HoldEnds>();
 
-export function holdEndsOf(lanes: Lanes): HoldEnds {
-  const ends = endsOfClients.get(lanes) ?? new HoldEnds(lanes);
-  endsOfClients.set(lanes, ends);
+export function holdEndsOf(transport: Transport): HoldEnds {
+  const ends = endsOfClients.get(transport) ?? new HoldEnds(transport);
+  endsOfClients.set(transport, ends);
   return ends;
 }

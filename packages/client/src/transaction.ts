@@ -6,9 +6,8 @@
  *     return [t.add("stock", -3n), t.add("sold", 3n)];
  *   });
  */
-import { Buffer } from "node:buffer";
 import { checkOptions, type Int64, QuipuError } from "@quipu/core";
-import { type ReplyValue, RespWriter } from "@quipu/protocol";
+import { type ReplyValue, RespWriter } from "@quipu/protocol/resp";
 import { checkKey, checkRecord, exactInt64, refuseOptions, wordText } from "./arguments.ts";
 import {
   type ChangeOptions,
@@ -47,10 +46,11 @@ import {
   set,
   type TransactionWords,
 } from "./operations.ts";
-import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
+import { transactionBytesMax, transactionOperationsMax } from "./limits.ts";
 import { available } from "./reads.ts";
 import type { GrantResult, RevokeResult, RuleResult, SettleResult } from "./results.ts";
 import { type KeyRuleOptions, keyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
+import type { Transport } from "./transport.ts";
 import type { Unbooked } from "./unfinished.ts";
 
 export interface TransactionOptions extends ChangeOptions {
@@ -85,7 +85,6 @@ export type StepResults<Steps extends readonly Step<unknown>[]> = {
 
 /** Room for a few operations. Node.js takes so small a buffer from its pool. */
 const usualBytes = 192;
-const pooledWriter = (): RespWriter => new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes), usualBytes);
 
 /** Collects the operations of a transaction; nothing is sent until the `build` function returns. */
 export class TransactionBuilder {
@@ -95,11 +94,18 @@ export class TransactionBuilder {
   #opened: Map<string, readonly string[]> | undefined = undefined;
   /** Words in multibulk form. Most transactions have no requirements. */
   #requirements: RespWriter | undefined = undefined;
-  readonly #operations = pooledWriter();
+  readonly #operations: RespWriter;
+  readonly #allocate: Transport["allocate"];
   readonly #asked: Operation[] = [];
   #words = 0;
   #items = 0;
   readonly #keys: string[] = [];
+
+  /** Use {@link Client.transaction}. */
+  constructor(allocate: Transport["allocate"]) {
+    this.#allocate = allocate;
+    this.#operations = new RespWriter(3, allocate, usualBytes);
+  }
 
   /**
    * Adds a condition. If it is not met, the transaction fails with PRECONDITION_FAILED and changes nothing.
@@ -109,7 +115,7 @@ export class TransactionBuilder {
     for (const condition of conditionsOf(requirement)) {
       const words = ["IF", key, ...condition];
       this.#begin(key);
-      for (const word of words) (this.#requirements ??= pooledWriter()).bulkText(word);
+      for (const word of words) (this.#requirements ??= new RespWriter(3, this.#allocate, usualBytes)).bulkText(word);
       this.#words += words.length;
     }
   }
@@ -207,9 +213,8 @@ export class TransactionBuilder {
   /** @internal Returns the encoded transaction, or undefined if it is empty. */
   take(): TransactionWords | undefined {
     if (this.#keys.length === 0) return undefined;
-    const head = this.#requirements?.take();
-    const tail = this.#operations.take();
-    const body = head === undefined ? tail : Buffer.concat([head, tail]);
+    this.#requirements?.raw(this.#operations.take());
+    const body = (this.#requirements ?? this.#operations).take();
     return { keys: this.#keys, words: this.#words, body, asked: this.#asked };
   }
 

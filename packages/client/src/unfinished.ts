@@ -45,6 +45,7 @@ const closeTimeoutMs = 5_000;
 export class Unfinished {
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #trouble: () => QuipuError | undefined;
+  readonly #warn: ((message: string) => void) | undefined;
   readonly #settlements = new WaitGroup();
   readonly #releases = new WaitGroup();
   /** By hold, the settlements that failed after their caller had left, or because the client was closed. */
@@ -52,8 +53,9 @@ export class Unfinished {
   #omitted = 0;
   #isClosing = false;
 
-  /** `trouble` returns what keeps the client's requests from being answered. */
-  constructor(clock: Pick<Clock, "setTimer">, trouble: () => QuipuError | undefined) {
+  /** `trouble` returns what keeps the client's requests from being answered. A client that is never closed passes `warn`. */
+  constructor(clock: Pick<Clock, "setTimer">, trouble: () => QuipuError | undefined, warn?: (message: string) => void) {
+    this.#warn = warn;
     this.#clock = clock;
     this.#trouble = trouble;
   }
@@ -153,6 +155,8 @@ export class Unfinished {
   }
 
   #remember(settlement: Unbooked): void {
+    if (this.#warn !== undefined)
+      return this.#warn(`Quipu may not have settled ${describe(settlement)}, so repeat that`);
     const known = this.#failed.get(settlement.holdId);
     if (known === undefined && this.#failed.size >= failedMax) this.#omitted++;
     // A final settlement includes the parts.

@@ -6,7 +6,7 @@
  * If a server fails, the watch continues at the same position on another one.
  */
 import { checkOptions, QuipuError } from "@quipu/core";
-import { replyText, type ReplyValue } from "@quipu/protocol";
+import { replyText, type ReplyValue } from "@quipu/protocol/resp";
 import { checkKey, checkText } from "./arguments.ts";
 import { invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
 import type { SlowRequests } from "./slow-requests.ts";

@@ -1,6 +1,6 @@
 /** Reads the windows of counters whose rule has `keep`: what was used in each period. */
 import { namedResult, type OptionNames } from "@quipu/core";
-import type { ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol/resp";
 import { timeWords } from "./commands.ts";
 import { invalidReply, itemsOf, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { timeOf } from "./reads.ts";

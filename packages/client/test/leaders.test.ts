@@ -6,7 +6,7 @@ import { keySlot } from "@quipu/routing";
 import { type Client, type ClientOptions, connect } from "quipudb-client";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { linksMax } from "../src/endpoints.ts";
-import { slotOf } from "../src/lanes.ts";
+import { slotOf } from "../src/key-slot.ts";
 import { Turns } from "../src/turns.ts";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "quipudb-client/testing";

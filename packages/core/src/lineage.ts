@@ -15,7 +15,7 @@ export interface Lineage {
 
 /** The HTTP request header with {@link ClusterPin.header}. A node of another cluster refuses the request. */
 export const clusterHeader = "quipu-cluster";
-/** The header in which `/readyz` sends {@link formatLineage}. */
+/** The header in which `/readyz` and `/v1/resp` send {@link formatLineage}. */
 export const lineageHeader = "quipu-lineage";
 
 /** Returns the reply to `Q.LINEAGE`. A server inside an application has no lineage. */

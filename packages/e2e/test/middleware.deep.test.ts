@@ -3,14 +3,19 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
 import { type AddressInfo, connect as connectSocket, type Socket } from "node:net";
-import { Readable } from "node:stream";
+import { pipeline, Readable } from "node:stream";
 import { text } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { createGzip } from "node:zlib";
 import { createAdaptorServer } from "@hono/node-server";
 import { SeededRandom } from "@quipu/core";
 import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
+import compression from "compression";
 import express from "express";
 import { fastify } from "fastify";
 import { Hono } from "hono";
+import { compress } from "hono/compress";
+import { streamText } from "hono/streaming";
 import {
   connect,
   expressLimiter,
@@ -19,6 +24,7 @@ import {
   type LimiterOptions,
   type Pass,
   type Plans,
+  type UnbookedPass,
 } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -36,20 +42,27 @@ const optionsOf = <Request>(headerOf: (request: Request) => Header, more: Option
   ...more,
 });
 
-type Serve = (api: Plans, more: Options, handler: Handler) => Promise<Server>;
+/** What else a route has: compression before or after the limiter, or a second limiter. */
+type Layer = "compression before" | "compression after" | "second limiter";
+type Serve = (api: Plans, more: Options, handler: Handler, layer?: Layer) => Promise<Server>;
 
 const honoWith =
   (hasBindings: boolean): Serve =>
-  async (api, more, handler) => {
+  async (api, more, handler, layer) => {
     const app = new Hono<{ Variables: { pass: Pass } }>();
     type Context = Parameters<Parameters<typeof app.onError>[0]>[1];
     const options = optionsOf((context: Context) => (name) => context.req.header(name), more);
     app.use((context, next) => (context.header("X-Earlier", "1"), next()));
+    if (layer === "compression before") app.use(compress({ threshold: 0 }));
     app.use(honoLimiter(api, options)).onError((_error, context) => context.text("failed", 500));
+    if (layer === "compression after") app.use(compress({ threshold: 0 }));
+    if (layer === "second limiter") app.use(honoLimiter(api, options));
     app.get("/", async (context) => {
       const body = await handler(context.get("pass"));
       if (typeof body === "string") return context.text(body);
-      return new Response(Readable.toWeb(Readable.from(body, { objectMode: false })) as ReadableStream);
+      return new Response(Readable.toWeb(Readable.from(body, { objectMode: false })) as ReadableStream, {
+        headers: { "content-type": "text/plain" },
+      });
     });
     return (
       createAdaptorServer({
@@ -60,10 +73,15 @@ const honoWith =
   };
 
 const frameworks: Record<string, Serve> = {
-  async Express(api, more, handler) {
+  async Express(api, more, handler, layer) {
     const app = express().set("env", "test");
     const options = optionsOf((request: express.Request) => (name) => request.get(name), more);
-    app.use(expressLimiter(api, options), async (_request, response) => {
+    if (layer === "compression before") app.use(compression({ threshold: 0 }));
+    app.use(expressLimiter(api, options));
+    if (layer === "compression after") app.use(compression({ threshold: 0 }));
+    if (layer === "second limiter") app.use(expressLimiter(api, options));
+    app.use(async (_request, response) => {
+      response.type("text");
       const body = await handler(response.locals["pass"] as Pass);
       if (typeof body === "string") response.send(body);
       else
@@ -73,13 +91,19 @@ const frameworks: Record<string, Serve> = {
     });
     return app.listen(0, "127.0.0.1");
   },
-  async Fastify(api, more, handler) {
+  async Fastify(api, more, handler, layer) {
     const app = fastify();
     const options = optionsOf(
       (request: { headers: Record<string, ReturnType<Header>> }) => (name) => request.headers[name],
       more,
     );
     app.addHook("onRequest", fastifyLimiter(api, options));
+    if (layer === "second limiter") app.addHook("preHandler", fastifyLimiter(api, options));
+    else if (layer !== undefined)
+      app.addHook("onSend", async (_request, reply, payload: string | Readable) => {
+        void reply.header("content-encoding", "gzip");
+        return pipeline(Readable.from(payload), createGzip(), () => undefined);
+      });
     // A reply that takes its time must still keep the request from its handler.
     app.addHook("onSend", () => new Promise((resolve) => setTimeout(resolve, 5)));
     app.get("/", async (request) => {
@@ -108,7 +132,7 @@ function newGate() {
   return { opened: new Promise<void>((resolve) => (open = resolve)), open };
 }
 
-async function setUpWith(serve: Serve, handle: Handler, more: Options = {}) {
+async function setUpWith(serve: Serve, handle: Handler, more: Options = {}, layer?: Layer) {
   const node = await openSecured({ shards: 2 });
   const admin = await connect(`quipu://:${adminSecret}@127.0.0.1:${node.respPort}`);
   const shared = { provider: { meter: "tokens", max: 1_000_000 } };
@@ -118,7 +142,7 @@ async function setUpWith(serve: Serve, handle: Handler, more: Options = {}) {
   const client = await connect(proxy.url.replace("//", `//shop:${await node.add("shop", { write: ["api:"] })}@`));
   const handler = vi.fn(handle);
   const onUnbooked = vi.fn();
-  const server = await serve(client.plans("api:", { onUnbooked }), more, handler);
+  const server = await serve(client.plans("api:", { onUnbooked }), more, handler, layer);
   if (!server.listening) await once(server, "listening");
   onTestFinished(async () => {
     // A server of HTTP/2 has no such method.
@@ -241,6 +265,60 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
       await settled(51);
     },
   );
+
+  // Fastify compresses in a later hook.
+  test.each<Layer>(name === "Fastify" ? ["compression after"] : ["compression before", "compression after"])(
+    "with %s it, ends the pass with the stream",
+    async (layer) => {
+      let gate = newGate();
+      const stream: Handler = async (pass) =>
+        (async function* () {
+          pass.use({ tokens: 1 });
+          yield "a";
+          await gate.opened;
+          if (!pass.signal.aborted) pass.use({ tokens: 4 });
+          yield "b";
+        })();
+      const { get, settled, admin, handler } = await setUpWith(serve, stream, {}, layer);
+      const headers = { ...acme, "accept-encoding": "gzip" };
+      const started = (tokens: bigint) =>
+        eventually(async () =>
+          expect([await admin.counter("api:monthly:{acme}").get(), (await admin.holds()).length]).toEqual([tokens, 1]),
+        );
+      const whole = get(headers);
+      await started(1n);
+      gate.open();
+      const response = await whole;
+      expect([
+        response.headers.get("content-encoding"),
+        response.headers.has("ratelimit"),
+        await response.text(),
+      ]).toEqual(["gzip", true, "ab"]);
+      await settled(5);
+      gate = newGate();
+      const caller = new AbortController();
+      const cut = get(headers, { signal: caller.signal }).catch(() => undefined);
+      await started(6n);
+      caller.abort();
+      await Promise.all([cut, settled(6)]);
+      expect(handler.mock.calls.map(([pass]) => pass.signal.aborted)).toEqual([false, true]);
+      gate.open();
+    },
+  );
+
+  test("with two limiters, each books the request, and the first ends its pass if the second refuses", async () => {
+    const { get, settled, handler, admin } = await setUpWith(serve, using(7), {}, "second limiter");
+    const response = await get();
+    expect([await response.text(), response.headers.get("ratelimit")]).toEqual([
+      "hello",
+      expect.stringContaining('"requests";r=1'),
+    ]);
+    await settled(7);
+    const refused = await get();
+    expect([refused.status, await refused.json()]).toMatchObject([429, { "violated-policies": ["requests"] }]);
+    await settled(7);
+    expect([handler.mock.calls.length, await admin.counter("api:all:{acme}").get()]).toEqual([1, 3n]);
+  });
 
   test("finishes a request for HEAD", async () => {
     const { get, settled } = await setUp(using(2));
@@ -383,7 +461,7 @@ test("pipelined requests do not pile up listeners on their connection", async ()
 
 test("a handler can count usage while the client closes, and what comes too late is named", async () => {
   const gate = newGate();
-  const { get, client, handler, settled, onUnbooked } = await setUpWith(frameworks["Express"] as Serve, () =>
+  const { get, admin, client, handler, settled, onUnbooked } = await setUpWith(frameworks["Express"] as Serve, () =>
     gate.opened.then(() => "hello"),
   );
   const response = get();
@@ -394,8 +472,13 @@ test("a handler can count usage while the client closes, and what comes too late
   pass.use({ tokens: 3 });
   await closed;
   await settled(3);
-  pass.use({ tokens: 4 });
-  await eventually(() => expect(onUnbooked).toHaveBeenCalledWith(expect.objectContaining({ totals: { tokens: 4 } })));
+  for (const tokens of [4, 5]) pass.use({ tokens });
+  // Longer than such usage is collected under one id.
+  await sleep(1_200);
+  const named = onUnbooked.mock.calls.map(([each]) => each as UnbookedPass);
+  expect(named.map(({ totals }) => totals)).toEqual([{ tokens: 4 }, { tokens: 5 }]);
+  for (const each of named) await admin.plans().resend(each);
+  await settled(12);
   gate.open();
   expect(await (await response).text()).toBe("hello");
 });
@@ -430,6 +513,29 @@ test("Hono on another runtime keeps an inner refusal's headers, and ends a pass 
     expect.soft((await app.request(route)).status).toBe(500);
     await settled(0);
   }
+});
+
+test("Hono on another runtime ends the passes of a stream that outer middleware drops, but not of one that is slow", async () => {
+  const { client, settled } = await setUpWith(frameworks["Express"] as Serve, using(0));
+  const limiter = honoLimiter(
+    client.plans(),
+    optionsOf(() => (name) => (acme as Record<string, string>)[name], { use: {}, forMs: 1000 }),
+  );
+  const app = new Hono<{ Variables: { pass: Pass } }>();
+  app.use("/dropped", async (context, next) => {
+    await next();
+    context.res = new Response("another");
+  });
+  app.get("/dropped", limiter, limiter, () => new Response(new ReadableStream()));
+  app.get("/slow", limiter, (context) =>
+    streamText(context, async (stream) => {
+      await sleep(1_500);
+      await stream.write(String(context.get("pass").signal.aborted));
+    }),
+  );
+  expect(await (await app.request("/dropped")).text()).toBe("another");
+  await settled(0);
+  expect(await (await app.request("/slow")).text()).toBe("false");
 });
 
 test("a limiter names a wrong argument at once", async () => {

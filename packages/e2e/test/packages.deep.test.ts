@@ -13,6 +13,7 @@ import { RawConnection } from "@quipu/testkit/raw-connection";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { withPatience } from "./page-shell.ts";
+import { bundleForBrowsers, needOfNode } from "./workerd.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const application = temporaryDirectory();
@@ -154,6 +155,21 @@ test("the examples in the SDK's README run", async () => {
   for (const [index, source] of sources.entries()) await runTypeScript(`sdk-${index}`, asProgram(source));
 });
 
+test("the SDK for fetch has the same classes, and bundles for browsers", async () => {
+  const use = `connect("http://127.0.0.1:7380").counter("fetched").add().then(String).then(console.log);`;
+  const source = `import { connect, QuipuError } from "quipudb-client/fetch";\n${use}`;
+  const same = `${source}\nimport * as main from "quipudb-client";\nconsole.log(main.QuipuError === QuipuError);`;
+  expect(await runTypeScript("fetch", same)).toBe("true\n1\n");
+  const bundle = await bundleForBrowsers(source, application);
+  expect(bundle.match(needOfNode)).toBeNull();
+  expect(await runTypeScript("fetch-bundle", bundle)).toBe("2\n");
+  writeFileSync(
+    path.join(application, "fetch.cjs"),
+    atServer(`const { connect } = require("quipudb-client/fetch");\n${use}`),
+  );
+  expect(await run(process.execPath, ["fetch.cjs"])).toBe("3\n");
+});
+
 test("the TypeScript examples in the guides run", async () => {
   const [basket = ""] = examples("docs/guides/stock-and-baskets.md", "ts");
   await redisCli(0, "SET stock:shirt 5");
@@ -245,6 +261,8 @@ test("types are found by TypeScript, in modules of both kinds", async () => {
   const source = `
     import { open } from "quipudb";
     import { type Client, connect, type FailureCode, isFailureOf, QuipuError } from "quipudb-client";
+    import { connect as connectByFetch } from "quipudb-client/fetch";
+    export const plans: ReturnType<Client["plans"]> = connectByFetch("http://127.0.0.1:7380").plans();
     export async function sell(client: Client): Promise<"sold" | "sold out"> {
       try {
         await client.counter("stock").add(-1n, { idempotencyKey: "order" });

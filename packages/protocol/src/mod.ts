@@ -1,13 +1,5 @@
 /** Encodings: RESP2/RESP3, and the messages between nodes. Pure, except for zlib's crc32. */
-export { appendCommand, encodeCommand } from "./command.ts";
-export { hexDigit, splitInline } from "./inline-arguments.ts";
-export { prefixPattern } from "./prefix-pattern.ts";
-export { ReplyError, replyText, type ReplyValue } from "./reply-value.ts";
-export { type ReplyLimits, replyLimits, type RequestLimits, requestLimits } from "./resp-limits.ts";
-export { RespReplyParser } from "./resp-reply-parser.ts";
-export { RespRequestParser } from "./resp-request-parser.ts";
-export { type RespVersion, RespWriter } from "./resp-writer.ts";
-export { decodeUtf8, encodeUtf8, exactText, unitAt, utf8Length } from "./utf8.ts";
+export * from "./resp.ts";
 export { decodeEntry, encodedEntry, encodeEntry } from "./peer/entry.ts";
 export {
   decodeGroupState,

@@ -2,7 +2,7 @@
 import { checkOptions, type OptionNames } from "@quipu/core";
 import type { MeterAmounts } from "../passes/decision.ts";
 import { invalid } from "../passes/input.ts";
-import { type AdmitOptions, checkAdmitOptions } from "../passes/keeper.ts";
+import { type AdmitOptions, checkAdmitOptions, type WaitUntil } from "../passes/keeper.ts";
 import type { Pass } from "../passes/pass.ts";
 import type { Plans } from "../plans.ts";
 import { badValue, isSingle, problem, type Refusal, refusalOfPass, type RequestText } from "./refusals.ts";
@@ -45,7 +45,7 @@ export interface Judgment {
 }
 
 /** Rejects for a mistake of the application, such as an unknown meter. */
-export type Limiter<Request> = (request: Request) => Promise<Judgment>;
+export type Limiter<Request> = (request: Request, waitUntil?: WaitUntil) => Promise<Judgment>;
 
 const oneRequest: MeterAmounts = { requests: 1 };
 const noAmounts: MeterAmounts = {};
@@ -59,7 +59,7 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
   for (const [name, value] of Object.entries({ customer, ...(per && { per }), ...(skip && { skip }) }))
     if (typeof value !== "function") throw invalid(`${name} must be a function of the request`);
   checkAdmitOptions(terms);
-  return async (request) => {
+  return async (request, waitUntil) => {
     if (skip !== undefined && (await skip(request)) === true) return {};
     const name = (await customer(request)) ?? "";
     if (name === "") return { refusal: problem(401, "Unauthorized", "The request names no customer.") };
@@ -73,6 +73,7 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
       per: attributes,
       estimate: await amountsOf(request, estimate, "estimate"),
       ...terms,
+      ...(waitUntil && { waitUntil }),
     });
     if (!pass.allowed) return { refusal: refusalOfPass(pass) };
     pass.allowLateUsage();

@@ -72,6 +72,8 @@ export interface PassPorts {
   uniqueId(): string;
   admit(admission: Admission, limit: AdmissionLimit, resolve: OnDecision, reject: OnError): void;
   report(report: Report, resolve: OnDecision, reject: OnError): void;
+  /** Returns an error if there is no room for a late report. It bounds the backlog of many keepers together. */
+  refusalOfLate?(): QuipuError | undefined;
   /** True if a request has failed only because no server could serve it. */
   isOutage(error: QuipuError): boolean;
   /** Tells the operator, if the application has no handler for it. */

@@ -63,6 +63,8 @@ export class Job {
   onStop: ((reason: QuipuError) => void) | undefined = undefined;
   /** Its place among the jobs that its owner watches, or -1. */
   watchedAt = -1;
+  /** True for the result of {@link sequel}. It ends as soon as it is given up, so that its id is named only once. */
+  isSequel = false;
   readonly #owner: JobOwner;
   readonly #meters: Meter[] = [];
   readonly #wasAdmittedOpen: boolean;
@@ -236,6 +238,7 @@ export class Job {
 
   /** There is no room for its report. It is named now, because it may never be finished, and tries again if it is used. */
   shed(error: QuipuError): void {
+    if (this.isSequel) return this.abandon(error);
     this.missed(error);
     this.#rest(error);
   }
@@ -366,6 +369,7 @@ export class Job {
 
   #conclude(): void {
     this.#isOver = true;
+    if (this.isSequel) this.#ending ??= "FINISH";
     this.#owner.unwatch(this);
     if (this.#ending !== undefined) return this.#tell();
     // The application has not finished it, and may never do so. Whatever it uses from now on cannot be booked.

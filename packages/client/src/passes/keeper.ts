@@ -39,7 +39,12 @@ export interface AdmitOptions {
   readonly idleMs?: number;
   /** Cancels the admission, which then rejects with CANCELED. It has no effect on the pass. */
   readonly signal?: AbortSignal;
+  /** @internal That of the request which middleware is serving. Only the client for `fetch` needs it. */
+  readonly waitUntil?: WaitUntil;
 }
+
+/** Keeps the runtime from ending a request before `work` has ended. */
+export type WaitUntil = (work: Promise<unknown>) => void;
 
 const admitOptions: OptionNames<AdmitOptions> = {
   per: true,
@@ -50,6 +55,7 @@ const admitOptions: OptionNames<AdmitOptions> = {
   forMs: true,
   idleMs: true,
   signal: true,
+  waitUntil: true,
 };
 
 /** The plans under one prefix, as far as passes are concerned. */
@@ -58,7 +64,8 @@ export interface Book {
   readonly onUnbooked: Care["onUnbooked"];
 }
 
-const defaults = { timeoutMs: 1000, forMs: 10_000, idleMs: 600_000 } as const;
+export const defaultForMs = 10_000;
+const defaults = { timeoutMs: 1000, forMs: defaultForMs, idleMs: 600_000 } as const;
 const defaultLimit: AdmissionLimit = { timeoutMs: defaults.timeoutMs };
 const dayMs = 86_400_000;
 
@@ -79,6 +86,9 @@ const warningIntervalMs = 60_000;
 
 /** The characters of a UUID that begin each id: 62 random bits. The server stores an id for an hour, so it is short. */
 const idStartLength = 16;
+
+/** What plans ask of those who look after their passes. */
+export type Passes = Pick<PassKeeper, "admit" | "end" | "resend">;
 
 export class PassKeeper implements JobOwner {
   readonly #ports: PassPorts;
@@ -287,10 +297,11 @@ export class PassKeeper implements JobOwner {
   send(job: Job): void {
     if (!job.isLate) return this.#report(job, false);
     const queue = this.#queueOf(job);
-    if (!queue.has(job) && queue.size >= backlogMax) {
-      const error = new QuipuError("OVERLOADED", `${backlogMax} passes are already waiting for the server`);
-      return job.isEnding ? job.abandon(error) : job.shed(error);
-    }
+    const error =
+      !queue.has(job) && queue.size >= backlogMax
+        ? new QuipuError("OVERLOADED", `${backlogMax} passes are already waiting for the server`)
+        : this.#ports.refusalOfLate?.();
+    if (error !== undefined) return job.isEnding ? job.abandon(error) : job.shed(error);
     queue.add(job);
     this.#backlog.add(job);
     this.#sendBacklog();
@@ -337,6 +348,7 @@ export class PassKeeper implements JobOwner {
     const { clock } = this.#ports;
     const later = { ...this.renamed(admission), use: noPairs, estimate: noPairs };
     const job = new Job(this, later, care, "unsent", clock.monotonicMs());
+    job.isSequel = true;
     clock.setTimer(sequelMs, () => void (job.isEnding || job.endUnheard("FINISH")));
     return job;
   }

@@ -4,3 +4,4 @@
 export { addMany, checkExact, type Expected } from "./exactness.ts";
 export { FaultyProxy } from "./faulty-proxy.ts";
 export { VirtualClock } from "./virtual-clock.ts";
+export { webClock } from "../fetch/web-clock.ts";

@@ -27,6 +27,7 @@ import { passRoutes } from "./passes.ts";
 import { planCustomerRoutes } from "./plan-customers.ts";
 import { planUsageRoutes } from "./plan-usage.ts";
 import { planRoutes } from "./plans.ts";
+import { registerResp } from "./resp.ts";
 import { addRoutes, type RouteServices } from "./route.ts";
 import { ruleRoutes } from "./rules.ts";
 import type { Probes } from "./probes.ts";
@@ -123,6 +124,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   }
   if (events !== undefined) registerEvents(application, { events, users, clock: new NodeClock() });
   if (options.resp !== undefined) await registerUpstash(application, options.resp);
+  if (options.resp !== undefined) await registerResp(application, options, options.resp);
   await application.ready();
   return application;
 }

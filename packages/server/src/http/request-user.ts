@@ -50,7 +50,7 @@ const routesOfAllUsers: ReadonlySet<string> = new Set([
   "GET /v1/overview/day",
   "GET /metrics",
   // These run on a RESP connection that has the user's rights.
-  ...["POST /", "POST /pipeline", "POST /multi-exec"],
+  ...["POST /", "POST /pipeline", "POST /multi-exec", "POST /v1/resp"],
   ...commandPath.flatMap((url) => [`GET ${url}`, `POST ${url}`]),
 ]);
 

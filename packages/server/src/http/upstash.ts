@@ -155,7 +155,7 @@ const groupsOfConnections: ReadonlySet<string> = new Set(["connection", "transac
  * Refuses commands that change the state of a connection. Some have no reply or several, and the next request gets a
  * new connection anyway.
  */
-function refuseWithoutConnection(words: CommandArguments): void {
+export function refuseWithoutConnection(words: CommandArguments): void {
   const { entry, container } = findCommand(words);
   const { group, name } = entry ?? container ?? { group: "server", name: "" };
   if (!groupsOfConnections.has(group) || ofNoConnection.has(name)) return;

@@ -1,0 +1,89 @@
+/** The SDK for runtimes that have only `fetch`. Nothing that this file reaches may need Node.js. */
+export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
+export type {
+  DecisionProblem,
+  LimitDefinition,
+  PlanAmount,
+  PlanChange,
+  PlanChanges,
+  PlanDefinition,
+  PlanPeriod,
+  PlansFile,
+  UsageRow,
+  Verdict,
+} from "@quipu/core";
+export type {
+  BaseClient as Client,
+  HoldListOptions,
+  ListOptions,
+  LockListOptions,
+  WindowListOptions,
+} from "../base-client.ts";
+export type {
+  ChangeOptions,
+  CommandWords,
+  ExpiryOptions,
+  Fence,
+  GrantOptions,
+  RevokeOptions,
+  Word,
+} from "../commands.ts";
+export type {
+  AddWithinOptions,
+  Counter,
+  ExpireOptions,
+  RenameOptions,
+  SetOptions,
+  ThrottleOptions,
+} from "../counter.ts";
+export type { Customer, CustomerChangeOptions, Period } from "../customer.ts";
+export type { CallOptions } from "../deadline.ts";
+export {
+  commonFailureCodes,
+  type Failure,
+  type FailureCode,
+  failureCodes,
+  isFailureOf,
+  type Method,
+} from "../failures.ts";
+export type { Hash } from "../hash.ts";
+export type { HistoryOptions } from "../history.ts";
+export type { Amounts, Hold, HoldOptions } from "../hold.ts";
+export { type HonoContext, honoLimiter } from "../middleware/hono.ts";
+export type { LimiterOptions } from "../middleware/limiter.ts";
+export type { Attributes, LimitState, MeterAmounts } from "../passes/decision.ts";
+export type { AdmitOptions, WaitUntil } from "../passes/keeper.ts";
+export type { Pass } from "../passes/pass.ts";
+export type { UnbookedPass } from "../passes/unbooked.ts";
+export type { CreditOptions, CustomerLimits, CustomerSettings, PlanCustomer } from "../plan-customer.ts";
+export type { ApplyOptions, Plans, PlansOptions, RefusedCount, UsageOptions } from "../plans.ts";
+export type { CommandReply, Reply } from "../operations.ts";
+export type {
+  AddWithinResult,
+  Bounds,
+  RuleResult,
+  ChangeAuthor,
+  CompareAndSetResult,
+  CounterChange,
+  CounterHistory,
+  CounterInfo,
+  CustomerInfo,
+  CustomerKey,
+  CustomerPeriod,
+  Grant,
+  GrantResult,
+  HoldInfo,
+  KeyWindows,
+  ListedLock,
+  PartResult,
+  PastWindow,
+  PeriodResult,
+  RevokeResult,
+  SettleResult,
+  ThrottleResult,
+  UsageWindow,
+} from "../results.ts";
+export type { WindowRange } from "../windows.ts";
+export type { KeyRule, KeyRuleOptions, ListedRule, RuleOptions, RuleProperties } from "../rules.ts";
+export type { Requirement, Step, StepResults, TransactionBuilder, TransactionOptions } from "../transaction.ts";
+export { type ClientOptions, connect } from "./connect.ts";
