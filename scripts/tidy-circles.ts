@@ -20,12 +20,12 @@ export function circlesIn(files: Graph): readonly string[] {
 
 /**
  * Returns the imports between sibling folders. The loose files of a folder count together, as `folder/*.ts`. The public
- * interface of a package imports all its folders, and is left out.
+ * and the internal interface of a package import all its folders, and are left out.
  */
 function folderGraph(files: Graph): Graph {
   const graph = new Map<string, string[]>();
   for (const [file, targets] of files) {
-    if (file.endsWith("/src/mod.ts")) continue;
+    if (file.endsWith("/src/mod.ts") || file.endsWith("/src/internal.ts")) continue;
     for (const target of targets.filter((each) => !each.endsWith("/src/mod.ts"))) {
       const [from, to] = [file, target].map((each) => [...each.split("/").slice(0, -1), "*.ts"]) as [
         string[],
