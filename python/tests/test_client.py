@@ -6,8 +6,10 @@ import pickle
 import re
 import socket
 import socketserver
+import ssl
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 import unittest
@@ -543,6 +545,40 @@ class ClusterId(unittest.TestCase):
                     else:
                         self.assertRaisesRegex(WrongCluster, "went back in time", quipu.get, "t:rewound")
             self.assertEqual(sum(b"0:20" in each for each in proxy.requests), 1)
+
+
+class Tls(unittest.TestCase):
+    def test_both_clients_check_the_node_and_show_their_certificate(self) -> None:
+        async def add_async(address: str, **options: Any) -> int:
+            async with AsyncQuipu(address, **options) as quipu:
+                return max(await asyncio.gather(*(quipu.add("t:tls") for _ in range(2))))
+
+        def add(address: str, **options: Any) -> int:
+            with Quipu(address, **options) as quipu:
+                return quipu.add("t:tls")
+
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        crt, key = f"{directory.name}/crt", f"{directory.name}/key"
+        command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=node -addext"
+        words = [*command.split(), "subjectAltName=IP:127.0.0.1", "-out", crt, "-keyout", key]
+        subprocess.run(words, check=True, capture_output=True)
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=crt)
+        context.load_cert_chain(crt, key)
+        context.verify_mode = ssl.CERT_REQUIRED
+
+        class Secured(Proxy):
+            def finish_request(self, client: Any, address: Any) -> None:
+                with suppress(OSError), context.wrap_socket(client, server_side=True) as secured:
+                    super().finish_request(secured, address)
+
+        address = Secured(self, b"none").address.replace("quipu:", "quipus:")
+        files = {"ca": crt, "certificate": crt, "key": key}
+        calls: list[Callable[..., int]] = [add, lambda *given, **options: asyncio.run(add_async(*given, **options))]
+        for call, total in zip(calls, (1, 3)):
+            self.assertEqual(call(address, **files), total)
+            self.assertRaises(Unavailable, call, address, certificate=crt, key=key, timeout=0.5)
+            self.assertRaises(Unavailable, call, address.replace("127.0.0.1", "localhost"), **files, timeout=0.5)
 
 
 class Asyncio(unittest.IsolatedAsyncioTestCase):

@@ -11,10 +11,11 @@ from types import EllipsisType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 from zoneinfo import ZoneInfo
 
+from ._async_io import AsyncIo
 from ._cluster import Call, Cluster, checked_seconds
 from ._errors import OutcomeUnknown, UnbookedError
 from ._hold import AsyncHold, additions, new_hold_id
-from ._io import AsyncIo, Io
+from ._io import Io
 from ._keeper import Keeper
 from ._plans import AsyncPlans
 from ._request import Once, Request, Word, times
@@ -123,7 +124,10 @@ class AsyncQuipu:
         """Runs a command that is safe to retry, such as a read. It may be executed several times."""
         if STATEFUL.fullmatch(command.split()[0]):
             raise ValueError(f"{command} needs a dedicated connection; use redis-py for it")
-        return await self._send(Request(command, *arguments), timeout)
+        request = Request(command, *arguments)
+        # A late batch sends copies, and only the caller vouches for this command.
+        request.is_quick = False
+        return await self._send(request, timeout)
 
     async def _send(self, request: Request, timeout: float | None) -> Any:
         return await Call(self._cluster, self._io, self._timeout if timeout is None else timeout).send(request)

@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from ._errors import OutcomeUnknown, QuipuError, Unavailable, WrongCluster, error_of
 from ._io import (
     CONNECTION_ERRORS,
+    UNSENT,
     ErrorReply,
     Io,
     Pool,
@@ -90,7 +91,11 @@ class Call:
         for attempt in itertools.count(1):
             node, earlier = cluster.node, error
             try:
-                async with self.io.turn(self.deadline):
+                if attempt == 1 and request.is_quick and not request.is_in_doubt:
+                    reply = await self.io.share(cluster, node, request, self.deadline)
+                    if reply is not UNSENT:
+                        return reply
+                async with self.io.turn(self.deadline, request.is_quick):
                     node = cluster.node
                     return await cluster.attempt(self.io, node, request, self.deadline)
             except TimeoutError:
@@ -163,7 +168,7 @@ class Cluster:
         """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
         self._trusts_date = True
         """False once a new idempotency key was refused because of this machine's date."""
-        self._has_brief_keys = True
+        self.has_brief_keys = True
         """False once a node of version 1.0 has refused `Q.ONCE … FOR`."""
 
     def without_attempt_timeout(self, seconds: float) -> "Cluster":
@@ -192,23 +197,13 @@ class Cluster:
                 seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
                 clock = self._clock = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000)
                 has_old_time = False
-            request.is_brief &= self._has_brief_keys
+            request.is_brief &= self.has_brief_keys
             words = request.next_attempt(*(self._key_times_ms(request, *clock) if request.needs_time else (0, 0)))
             request.is_in_doubt, is_sent = not request.is_read, True
             reply = await request.ask(io, connection, words, deadline)
         except ErrorReply as refusal:
             idle.append(connection)
-            error = error_of(str(refusal))
-            if error.code != "INDOUBT":
-                request.is_in_doubt = was_in_doubt
-            if request.is_brief and error.message.startswith("unknown command 'FOR'"):
-                self._has_brief_keys = False
-                raise QuipuError("TRYAGAIN", error.message) from None
-            if error.code == "IDEMPOTENCYEXPIRED" and (request.note_too_old() or has_old_time):
-                # This machine's date may be behind, or its monotonic clock stood still while it was suspended.
-                self._clock = (-math.inf, 0)
-                raise QuipuError("TRYAGAIN", error.message) from None
-            raise error from None
+            raise self.note_refusal(request, error_of(str(refusal)), was_in_doubt, has_old_time) from None
         except Exception as cause:
             for other in taken(idle):
                 await io.disconnect(other)
@@ -217,6 +212,19 @@ class Cluster:
         if request.is_read or await self._track(io, node, connection, deadline):
             idle.append(connection)
         return reply
+
+    def note_refusal(self, request: Request, error: QuipuError, was_in_doubt: bool, has_old_time: bool) -> QuipuError:
+        """Returns the error of an attempt that got `error`. It is temporary if the client can do better next time."""
+        if error.code != "INDOUBT":
+            request.is_in_doubt = was_in_doubt
+        if request.is_brief and error.message.startswith("unknown command 'FOR'"):
+            self.has_brief_keys = False
+            return QuipuError("TRYAGAIN", error.message)
+        if error.code == "IDEMPOTENCYEXPIRED" and (request.note_too_old() or has_old_time):
+            # This machine's date may be behind, or its monotonic clock stood still while it was suspended.
+            self._clock = (-math.inf, 0)
+            return QuipuError("TRYAGAIN", error.message)
+        return error
 
     def _key_times_ms(self, request: Request, read_at: float, read_ms: int) -> tuple[int, int]:
         """Returns the time for a new idempotency key, and the cluster's. The first is this machine's if that is earlier.

@@ -1,4 +1,4 @@
-"""All that differs between blocking code and asyncio: connections, pauses and waits with a deadline.
+"""Connections, pauses and waits with a deadline for blocking code. `_async_io.py` has all that differs for asyncio.
 
 The client is written once, as coroutines. Those of `Io` block instead of suspending, so a call runs to its end
 without an event loop. A deadline is a value of `time.monotonic()`, and a wait that reaches it raises `TimeoutError`.
@@ -12,7 +12,6 @@ import threading
 import time
 from collections import defaultdict, deque
 from collections.abc import (
-    AsyncGenerator,
     AsyncIterator,
     Awaitable,
     Callable,
@@ -22,19 +21,22 @@ from collections.abc import (
 )
 from concurrent import futures
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import redis
-import redis.asyncio.connection
 import redis.connection
+
+if TYPE_CHECKING:
+    from ._cluster import Cluster
+    from ._request import Request
 
 T = TypeVar("T")
 
 ErrorReply = redis.ResponseError
 CONNECTION_ERRORS = (redis.RedisError, OSError)
 
-# Beyond this, the calls of an event loop wait for a connection. Blocking code has at most one for each thread.
-CONNECTIONS_MAX = 128
+# In place of a reply, for a request that is still to be sent.
+UNSENT = object()
 
 
 def finish(call: Awaitable[T]) -> T:
@@ -107,13 +109,11 @@ class Io:
         """Returns a connection that opens with its first command."""
         if int(redis.__version__.split(".")[0]) >= 5:
             options["protocol"] = 2
-        connection = self._kind(is_tls)(decode_responses=True, encoding_errors="surrogateescape", **options)
+        kind = with_timed_socket(redis.connection.SSLConnection if is_tls else redis.connection.Connection)
+        connection = kind(decode_responses=True, encoding_errors="surrogateescape", **options)
         # Only the connection knows the parser for its protocol: `DefaultParser` may be one for RESP3.
         connection.set_parser(keeping_codes(connection._parser.__class__))
         return connection
-
-    def _kind(self, is_tls: bool) -> Any:
-        return with_timed_socket(redis.connection.SSLConnection if is_tls else redis.connection.Connection)
 
     def is_usable(self, connection: Any) -> bool:
         """False if the node has closed an idle connection. A change that is sent on it would be in doubt."""
@@ -137,7 +137,7 @@ class Io:
     async def ask_each(
         self, connection: Any, commands: Sequence[Sequence[bytes]], note: Callable[[int, Any], None], deadline: float
     ) -> None:
-        """Sends all commands at once, and notes each reply or `ErrorReply` as it arrives. Only for blocking code."""
+        """Sends all commands at once, and notes each reply or `ErrorReply` as it arrives."""
         try:
             connection._sock.deadline = deadline
             connection.send_packed_command(connection.pack_commands(commands))
@@ -155,9 +155,13 @@ class Io:
         with suppress(*CONNECTION_ERRORS):
             connection.disconnect()
 
+    async def share(self, cluster: "Cluster", node: str, request: "Request", deadline: float) -> Any:
+        """Makes the first attempt of a quick request together with those of other calls, or returns `UNSENT`."""
+        return UNSENT
+
     @asynccontextmanager
-    async def turn(self, deadline: float) -> AsyncIterator[None]:
-        """Waits until the call may have a connection."""
+    async def turn(self, deadline: float, is_quick: bool) -> AsyncIterator[None]:
+        """Waits until the call may have a connection. Blocking code has at most one for each thread."""
         yield
 
     async def sleep(self, seconds: float) -> None:
@@ -202,105 +206,3 @@ class Io:
 
 def has_succeeded(future: Any) -> bool:
     return bool(future.done() and not future.cancelled() and future.exception() is None)
-
-
-class LoopPool(Pool):
-    def __init__(self, keeper: AsyncGenerator[None, None]) -> None:
-        super().__init__()
-        self.keeper = keeper
-        self.turns = asyncio.Semaphore(CONNECTIONS_MAX)
-
-
-class AsyncIo(Io):
-    """Waits only with `asyncio.wait`, on tasks of its own: `wait_for` can swallow the caller's cancellation."""
-
-    def __init__(self) -> None:
-        self._loops: dict[tuple[int, asyncio.AbstractEventLoop], LoopPool] = {}
-        # The event loop has only weak references to tasks.
-        self._tasks: set[asyncio.Task[Any]] = set()
-
-    async def pool(self) -> LoopPool:
-        owner = (os.getpid(), asyncio.get_running_loop())
-        if owner not in self._loops:
-            self._forget_closed_loops()
-            self._loops[owner] = LoopPool(self._keep(owner))
-            await anext(self._loops[owner].keeper)
-        return self._loops[owner]
-
-    async def _keep(self, owner: tuple[int, asyncio.AbstractEventLoop]) -> AsyncGenerator[None, None]:
-        """Closes the connections when their loop ends: `asyncio.run` closes the generators that are still open."""
-        try:
-            yield
-        finally:
-            if owner[0] == os.getpid() and owner in self._loops:
-                await self._empty(self._loops.pop(owner))
-
-    def _forget_closed_loops(self) -> None:
-        """Leaves the sockets of loops that were closed abruptly to the garbage collector."""
-        for pid, loop in list(self._loops):
-            if pid == os.getpid() and loop.is_closed() and (pool := self._loops.pop((pid, loop), None)):
-                for idle in pool.idle.values():
-                    for connection in idle:
-                        # Otherwise redis-py would try to close it in the present loop.
-                        connection._writer = None
-
-    def _kind(self, is_tls: bool) -> Any:
-        return redis.asyncio.connection.SSLConnection if is_tls else redis.asyncio.connection.Connection
-
-    def is_usable(self, connection: Any) -> bool:
-        return not connection._reader.at_eof() and not connection._writer.is_closing()
-
-    async def ask(self, connection: Any, *words: str | bytes, deadline: float = math.inf) -> Any:
-        async def exchange() -> Any:
-            await connection.send_command(*words)
-            return await connection.read_response()
-
-        task = self.start(exchange())
-        try:
-            await self.wait(task, deadline)
-            return task.result()
-        except BaseException as error:
-            if not isinstance(error, ErrorReply):
-                task.cancel()
-                await self.disconnect(connection)
-            raise
-
-    async def disconnect(self, connection: Any) -> None:
-        # An orderly end would wait for a node that may be silent.
-        if connection._writer is not None:
-            connection._writer.transport.abort()
-        connection._reader = connection._writer = None
-
-    @asynccontextmanager
-    async def turn(self, deadline: float) -> AsyncIterator[None]:
-        turns = (await self.pool()).turns
-        if turns.locked():
-            waiting = self.start(turns.acquire())
-            try:
-                await self.wait(waiting, deadline)
-            except BaseException:
-                if not waiting.cancel() and has_succeeded(waiting):
-                    turns.release()
-                raise
-        else:
-            await turns.acquire()
-        try:
-            yield
-        finally:
-            turns.release()
-
-    async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
-
-    def start(self, work: Coroutine[Any, Any, Any]) -> Any:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        # Marks its exception as seen, because its caller may have left.
-        task.add_done_callback(has_succeeded)
-        return task
-
-    async def wait(self, future: Any, deadline: float) -> None:
-        done, _ = await asyncio.wait([future], timeout=seconds_until(deadline))
-        if not done:
-            raise TimeoutError("timed out")

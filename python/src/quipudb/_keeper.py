@@ -214,6 +214,7 @@ class OneReport(Request):
 
     def __init__(self, keeper: Keeper, state: PassState) -> None:
         super().__init__()
+        self.is_quick = True
         self.keeper, self.state = keeper, state
         self.report: Report | None = None
 

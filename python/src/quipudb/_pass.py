@@ -223,6 +223,7 @@ class AsyncPass(BasePass):
 class Admission(Request):
     def __init__(self, state: PassState) -> None:
         super().__init__(read=read_decision)
+        self.is_quick = True
         self.had_doubt = False
         """True if an attempt before the last may have been applied, or still may be."""
         self._state = state
@@ -237,6 +238,10 @@ class Admission(Request):
             self._state.date(cluster_ms)
             self.words = [encoded(word) for word in self._state.admission()]
         return self.words
+
+    def is_conclusive(self, reply: Any) -> bool:
+        """A refused id is not remembered."""
+        return isinstance(reply, list) and reply[:1] == ["ALLOWED"]
 
 
 async def admit(
@@ -319,7 +324,7 @@ def checked_value(value: str, place: str, bytes_max: int = 128, forbidden: str =
         raise TypeError(f"`{place}` must be a string, not {value!r:.80}")
     if not 0 < len(encoded(value)) <= bytes_max:
         raise ValueError(f"`{place}` must have 1 to {bytes_max} bytes, not {len(encoded(value))}")
-    if any(character in value for character in forbidden):
+    if not set(forbidden).isdisjoint(value):
         # The message does not quote the value, which may be an API key.
         raise ValueError(f"`{place}` must not contain any of {' '.join(forbidden)}")
     return value

@@ -2,7 +2,6 @@
 
 import re
 import secrets
-import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime, timedelta
 from typing import Any
@@ -19,6 +18,14 @@ UUID7 = re.compile(r"[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}", 
 KEY_KNOWN_MS = 360_000
 BRIEF_MS = 600_000
 
+# These neither wait nor search, and a copy that arrives after later calls undoes none of them.
+QUICK = {
+    *(b"INCRBY", b"GET", b"Q.AVAILABLE", b"Q.INFO", b"Q.GRANT", b"Q.REVOKE", b"Q.LIMITS"),
+    *(b"Q.HOLD", b"Q.GROW", b"Q.EXTEND", b"Q.SETTLE", b"Q.RELEASE", b"Q.HOLDINFO"),
+}
+# A node closes the connection for a command that is far too large, which must cost no other call its reply.
+QUICK_BYTES_MAX = 16_384
+
 
 class Request:
     """A command that is safe to repeat as it is. `read` converts its reply."""
@@ -26,6 +33,8 @@ class Request:
     def __init__(self, *words: Word, is_read: bool = False, read: Callable[[Any], Any] = lambda reply: reply) -> None:
         self.words = [encoded(word) for word in words]
         self.is_read = is_read
+        self.is_quick = bool(words) and self.words[0] in QUICK and sum(map(len, self.words)) <= QUICK_BYTES_MAX
+        """True if it may share a connection with other calls."""
         self.is_in_doubt = False
         """True if an attempt may have been applied, or still may be."""
         self.idempotency_key: str | None = None
@@ -43,6 +52,10 @@ class Request:
 
     def ask(self, io: Io, connection: Any, words: Sequence[bytes], deadline: float) -> Awaitable[Any]:
         return io.ask(connection, *words, deadline=deadline)
+
+    def is_conclusive(self, reply: Any) -> bool:
+        """True if the reply holds even if another copy of the command arrives later."""
+        return True
 
     def note_too_old(self) -> bool:
         """Notes that its key was refused as too old. True if it had this machine's date, which may be the cause."""
@@ -77,6 +90,7 @@ class Once(Request):
         super().__init__(*words, read=read)
         self.idempotency_key = self._given = key
         self._head = [] if key is None else [b"Q.ONCE", encoded(key)]
+        self.is_quick &= key is None or len(self._head[1]) <= QUICK_BYTES_MAX
         self._cluster_ms: int | None = None
         """The cluster's time at the first attempt, while that may still replace this machine's date."""
         self._is_too_old = False
@@ -110,17 +124,18 @@ class Once(Request):
 
 def uuid7(time_ms: int) -> str:
     """RFC 9562, section 5.7."""
-    return str(uuid.UUID(int=time_ms << 80 | 7 << 76 | secrets.randbits(12) << 64 | 2 << 62 | secrets.randbits(62)))
+    time, chance = f"{time_ms:012x}", secrets.token_hex(10)
+    return f"{time[:8]}-{time[8:]}-7{chance[:3]}-{'89ab'[int(chance[3], 16) % 4]}{chance[4:7]}-{chance[8:]}"
 
 
 def encoded(word: Word) -> bytes:
-    if isinstance(word, bool) or not isinstance(word, (str, bytes, int, float)):
+    if isinstance(word, str):
+        return word.encode("utf-8", "surrogateescape")
+    if isinstance(word, bytes):
+        return word
+    if isinstance(word, bool) or not isinstance(word, (int, float)):
         raise TypeError(f"expected a string, bytes or a number, not {word!r}")
-    return (
-        word
-        if isinstance(word, bytes)
-        else (word if isinstance(word, str) else str(word)).encode(errors="surrogateescape")
-    )
+    return str(word).encode()
 
 
 def times(**given: datetime | None) -> list[Word]:
