@@ -3,6 +3,8 @@ import { pageOf, type Room } from "@quipu/tables/counters/key-page";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 
+const skipSteps = 4;
+
 interface SlotEntry {
   readonly id: number;
   readonly key: Uint8Array;
@@ -11,7 +13,8 @@ interface SlotEntry {
 
 /**
  * Returns the entries from position `start` on, in an order that differs between replicas, and the position after them.
- * `room` is for each database. With a `customer`, the entries of others are left out, and take no room. Throws OutOfSteps.
+ * `room` is for each database. With a `customer`, the entries of others are left out, and take no room. Those that
+ * `isWanted` rejects take room, but are not read. Throws OutOfSteps.
  */
 export function entriesFrom(
   state: State,
@@ -20,6 +23,7 @@ export function entriesFrom(
   start: number,
   room: Omit<Room, "isEmpty">,
   customer?: Uint8Array,
+  isWanted?: (id: number) => boolean,
 ): { readonly entries: readonly SlotEntry[]; readonly end: number } {
   const { counters, budget } = state;
   const pages = databases.flatMap((each) => {
@@ -32,6 +36,10 @@ export function entriesFrom(
   const entries: SlotEntry[] = [];
   for (const { lists, ids } of pages) {
     for (const id of ids) {
+      if (isWanted?.(id) === false) {
+        budget.spend(skipSteps);
+        continue;
+      }
       const position = lists.positionOf(id);
       if (position >= end) continue;
       budget.spend(20 + (counters.keyLength(id) >> 4));

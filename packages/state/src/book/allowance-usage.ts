@@ -1,5 +1,6 @@
 /** Reads the three parts of an allowance at one moment, so that a period is never final with only some of its usage. */
 import { type Int64, resultItems } from "@quipu/core";
+import { windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, bytes, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
@@ -22,6 +23,13 @@ const parts = [
 
 /** Steps to find the rule of a key. */
 const ruleSteps = 10;
+/** Steps to build the key of a part, and to find that it is missing. */
+const absenceSteps = 20;
+
+/** False for a counter of the database that belongs to no allowance, as most of a customer's do. */
+export function mayHaveUsage({ counters }: State, database: number, id: number): boolean {
+  return counters.database(id) !== database || counters.inheritedRuleOf(id).planned?.limit.kind === "allowance";
+}
 
 /**
  * Returns the result `allowanceUsage` of `resultFields`, which is the same for the keys of all three parts. Nothing if the
@@ -36,11 +44,10 @@ export function allowanceUsageOf(state: State, name: KeyName, range: WindowRange
   const tail = key.subarray(heads[planned.part].length);
   const periods = new Map<number, Period>();
   for (const [part, field] of parts) {
-    const windows = listWindows(
-      state,
-      { database, key: part === planned.part ? key : joined(heads[part], tail) },
-      range,
-    );
+    const own = part === planned.part ? key : joined(heads[part], tail);
+    // Most customers have neither paid nor debt.
+    if (own !== key && isAbsent(state, database, own)) continue;
+    const windows = listWindows(state, { database, key: own }, range);
     for (const { startMs, endMs, used, state: stage } of windows) {
       const period = periods.get(endMs) ?? { startMs, endMs, included: 0, paid: 0, debt: 0, isFinal: 1 };
       periods.set(endMs, period);
@@ -61,6 +68,11 @@ export function allowanceUsageOf(state: State, name: KeyName, range: WindowRange
       }),
     ),
   ];
+}
+
+function isAbsent({ counters, budget }: State, database: number, key: Uint8Array): boolean {
+  budget.spend(absenceSteps);
+  return counters.find(database, key) < 0 && counters.find(windowDatabaseOf(database), key) < 0;
 }
 
 function joined(head: Uint8Array, tail: Uint8Array): Uint8Array {

@@ -19,7 +19,7 @@ import {
   type WindowRange,
   windowsOf,
 } from "../access/window-history.ts";
-import { allowanceUsageOf } from "../book/allowance-usage.ts";
+import { allowanceUsageOf, mayHaveUsage } from "../book/allowance-usage.ts";
 import { globMatches, literalStart } from "../common/glob.ts";
 import { define, oneKey } from "./kind.ts";
 
@@ -79,10 +79,11 @@ export function scanWindows(
   const [found, stepsBefore] = [[] as OutcomeValue[], budget.left];
   let [slot, position, seen] = [slotOfCursor(cursor), positionOfCursor(cursor), 0];
   const hasSteps = (): boolean => stepsBefore - budget.left < pageStepsMax;
+  const isWanted = isUsage ? (id: number): boolean => mayHaveUsage(state, database, id) : undefined;
   while (slot < slotCount && seen < Math.max(1, count) && hasSteps()) {
     budget.spend(slotSteps);
     const isEmpty = state.keysInSlot(database, slot) + state.keysInSlot(windowDatabaseOf(database), slot) === 0;
-    const slice = isEmpty ? noKeys : keysFrom(state, database, slot, position);
+    const slice = isEmpty ? noKeys : keysFrom(state, database, slot, position, isWanted);
     const { keys } = slice;
     let { end } = slice;
     seen += keys.length;
@@ -116,9 +117,23 @@ interface Slice {
 const noKeys: Slice = { keys: [], end: positionEnd };
 
 /** Returns the next keys of a slot that exist or have closed windows. */
-function keysFrom(state: State, database: number, slot: number, start: number): Slice {
+function keysFrom(
+  state: State,
+  database: number,
+  slot: number,
+  start: number,
+  isWanted?: (id: number) => boolean,
+): Slice {
   const room = { keys: slicedKeysMax, bytes: 64 * 1024 };
-  const { entries, end } = entriesFrom(state, [database, windowDatabaseOf(database)], slot, start, room);
+  const { entries, end } = entriesFrom(
+    state,
+    [database, windowDatabaseOf(database)],
+    slot,
+    start,
+    room,
+    undefined,
+    isWanted,
+  );
   const keys = new Map(entries.map((entry) => [stringOfBytes(entry.key), entry]));
   return { keys: [...keys.values()].sort((left, right) => left.position - right.position), end };
 }

@@ -4,7 +4,6 @@
  */
 import { keySlot } from "@quipu/routing";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
-import { tagOf } from "@quipu/tables/common/customer-name";
 import { planDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import { ContentHash } from "@quipu/tables/common/hash";
 import { beginsWith, compareBytes } from "@quipu/tables/common/store-key";
@@ -47,7 +46,10 @@ export interface Census {
 /** The work of one slice, in entries that are only skipped: a few milliseconds. */
 const sliceWork = 60_000;
 const planWork = 10;
-const counterWork = 40;
+const counterWork = 20;
+
+const openBrace = 0x7b;
+const closeBrace = 0x7d;
 
 /** Counts different customers by a hash of their names. There is a set for each slot, because a large one grows in a long step. */
 class Customers {
@@ -55,12 +57,13 @@ class Customers {
   readonly #bySlot = new Map<number, Set<number>>();
   readonly #hash = new ContentHash();
 
-  add(tag: Uint8Array): void {
-    const slot = keySlot(tag);
+  /** Takes the hash tag `bytes[from, to)`. */
+  add(bytes: Uint8Array, from: number, to: number): void {
+    const slot = keySlot(bytes, from, to);
     const known = this.#bySlot.get(slot) ?? new Set<number>();
     this.#bySlot.set(slot, known);
     this.#hash.start(0);
-    this.#hash.bytes(tag);
+    this.#hash.bytes(bytes, from, to);
     this.#hash.finish();
     const before = known.size;
     this.size += known.add(this.#hash.low >> 1).size - before;
@@ -78,6 +81,8 @@ export class CustomerSearch {
   #rulesVersion: number | undefined;
   #defaultPlan: number | undefined;
   #id = 0;
+  /** Begins with the key of the present entry. A copy of each key, and a view of its tag, would take most of the time. */
+  #key = new Uint8Array(0);
 
   constructor(request: CensusRequest) {
     this.#request = request;
@@ -109,45 +114,70 @@ export class CustomerSearch {
       if (space !== ofPlans && !(readsKeys && (space === database || space === ofWindows))) continue;
       work += space === ofPlans ? planWork : counterWork + claimed.length;
       if (!state.owns(id)) continue;
-      const key = counters.key(id);
-      if (!beginsWith(key, prefix)) continue;
+      const length = counters.keyLength(id);
+      if (length > this.#key.length) this.#key = new Uint8Array(2 * length);
+      counters.copyKey(id, this.#key);
+      if (!this.#beginsWith(prefix, length)) continue;
       if (space === ofPlans) {
         const plan = counters.value(id) as number;
         this.#plans.set(plan, (this.#plans.get(plan) ?? 0) + 1);
-      } else this.#readKey(state, id, key, space === database);
+        continue;
+      }
+      if (claimed.length > 0) this.#noteIfClaimed(length);
+      if (readsCounters) this.#readKey(state, id, length, space === database);
     }
     return this.#id < counters.idLimit;
   }
 
-  #readKey(state: State, id: number, key: Uint8Array, isCounter: boolean): void {
-    const { database, claimed, readsCounters } = this.#request;
-    const isFirst = this.#obstacle === null || compareBytes(key, this.#obstacle) < 0;
-    if (isFirst && claimed.some((prefix) => beginsWith(key, prefix))) this.#obstacle = key.slice();
-    if (!readsCounters) return;
-    const { planned } = state.counters.rules.inherited(database, key);
-    const tag = tagOf(key);
-    if (!planned || tag === undefined || isSharedTag(tag, 0, tag.length)) return;
-    const own = state.counters.plans.numberOf(database, planned.book, tag, 0, tag.length);
-    if (own === undefined) this.#unplanned.add(tag);
-    if (isCounter && planned.part === "own") this.#compare(state, id, tag, planned, own ?? this.#defaultOf(planned));
+  #beginsWith(prefix: Uint8Array, length: number): boolean {
+    return length >= prefix.length && beginsWith(this.#key, prefix);
+  }
+
+  #noteIfClaimed(length: number): void {
+    if (!this.#request.claimed.some((prefix) => this.#beginsWith(prefix, length))) return;
+    const key = this.#key.slice(0, length);
+    if (this.#obstacle === null || compareBytes(key, this.#obstacle) < 0) this.#obstacle = key;
+  }
+
+  #readKey(state: State, id: number, length: number, isCounter: boolean): void {
+    const { counters } = state;
+    const { database } = this.#request;
+    const key = this.#key;
+    const { planned } = isCounter ? counters.inheritedRuleOf(id) : counters.rules.inherited(database, key, 0, length);
+    if (planned === null) return;
+    let from = 0;
+    while (from < length && key[from] !== openBrace) from++;
+    let to = from + 1;
+    while (to <= length && key[to - 1] !== closeBrace) to++;
+    if (to > length || to <= from + 2 || isSharedTag(key, from, to)) return;
+    const own = counters.plans.numberOf(database, planned.book, key, from, to);
+    if (own === undefined) this.#unplanned.add(key, from, to);
+    if (isCounter && planned.part === "own")
+      this.#exceededBy(state, id, length, planned, own ?? this.#defaultOf(planned))?.add(key, from, to);
   }
 
   #defaultOf({ book }: PlannedCounters): number {
     return (this.#defaultPlan ??= [...book.plans].find(([, plan]) => plan === book.defaultPlan)?.[0] ?? -1);
   }
 
-  #compare(state: State, id: number, tag: Uint8Array, { limit }: PlannedCounters, plan: number): void {
+  /** Returns the customers of the lowered limit that the counter is above, if any. */
+  #exceededBy(
+    state: State,
+    id: number,
+    length: number,
+    { limit }: PlannedCounters,
+    plan: number,
+  ): Customers | undefined {
     const { counters } = state;
     const { database, lowered } = this.#request;
     const at = this.#lowered.get(plan)?.find((each) => lowered[each]?.limit === limit.number);
-    if (at === undefined || hasEnded(state, id)) return;
+    if (at === undefined || hasEnded(state, id)) return undefined;
     const value = counters.value(id);
     const used = Number(value) + (limit.kind === "slots" ? Number(counters.held.sum(id, maximumEnd)) : 0);
-    if (typeof value === "object" || used <= (lowered[at] as LoweredLimit).size) return;
+    if (typeof value === "object" || used <= (lowered[at] as LoweredLimit).size) return undefined;
     // A maximum from a key rule or a longer prefix overrides the plan, so the change does not concern this counter.
-    const key = counters.key(id);
-    const source = counters.rules.inherited(database, key).sources.maximum?.prefix.length ?? 0;
-    const isOverridden = source > limit.heads.own.length || counters.keyRules.get(database, key).maximum !== undefined;
-    if (!isOverridden) this.#above[at]?.add(tag);
+    const source = counters.inheritedRuleOf(id).sources.maximum?.prefix.length ?? 0;
+    const hasKeyRule = counters.keyRules.get(database, this.#key.subarray(0, length)).maximum !== undefined;
+    return source > limit.heads.own.length || hasKeyRule ? undefined : this.#above[at];
   }
 }

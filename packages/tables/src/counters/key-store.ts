@@ -458,6 +458,11 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     return end === minimumEnd ? rule.minimum : rule.maximum;
   }
 
+  /** The rule from the key's prefixes alone. It is cached, so a search can pass over keys without reading them. */
+  inheritedRuleOf(id: number): EffectiveRule {
+    return this.rules.inheritedBy(id, this.database(id), this.#table);
+  }
+
   ruleOf(id: number): EffectiveRule {
     return this.rules.of(id, this.database(id), this.#table);
   }
@@ -808,14 +813,14 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
 
   end(id: number, context: EndContext): void {
     if (endDeparted(this, id, context)) return;
-    const { planned } = this.rules.inheritedBy(id, this.database(id), this.#table);
+    const { planned } = this.inheritedRuleOf(id);
     if (planned === null) endCounter(this, id, context);
     else this.plans.during(this.plans.planOfCounter(planned, id), () => endCounter(this, id, context));
   }
 
   costOf(id: number): number {
     // A counter that drains is the most frequent to end, and its rule would need its customer's plan.
-    const drains = this.rules.inheritedBy(id, this.database(id), this.#table).rate !== null;
+    const drains = this.inheritedRuleOf(id).rate !== null;
     return this.isPresent(id) && !drains ? this.windows.costOf(id) : 1;
   }
 
