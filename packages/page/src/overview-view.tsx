@@ -165,9 +165,9 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
         <p class="note">No counters have changed in the last minute.</p>
       ) : (
         <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
-          {busiest.slice(0, rowsShown).map(({ database, key, value, share }) => (
-            <tr key={`${database}:${key}`}>
-              <CounterHeading database={database} name={key} />
+          {busiest.slice(0, rowsShown).map(({ database, key, value, share, isCustomer }) => (
+            <tr key={`${database}:${isCustomer}:${key}`}>
+              <CounterHeading database={database} name={key} kind={isCustomer ? "customer" : "counter"} />
               <Amount name="value" text={value} />
               <td class="number share">
                 <span class="bar" style={{ width: `${(share / most.share) * 4}rem` }} />

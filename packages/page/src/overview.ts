@@ -112,6 +112,8 @@ export interface BusyCounter {
   readonly value: string | null;
   /** The counter's share of the changes that this node has seen in the last minute, from 0 to 1. */
   readonly share: number;
+  /** Set if the key names a customer with a plan, such as `api:{acme}`. Each of its decisions counts as one change. */
+  readonly isCustomer?: true;
 }
 
 export interface ScarceCounter {

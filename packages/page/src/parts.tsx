@@ -110,9 +110,13 @@ export interface CounterProps {
   readonly name: string;
 }
 
-export function CounterName({ database, name }: CounterProps): JSX.Element {
+interface LinkProps extends CounterProps {
+  readonly kind?: "counter" | "customer";
+}
+
+export function CounterName({ database, name, kind }: LinkProps): JSX.Element {
   return (
-    <a href={counterLink(database, name)} class="key">
+    <a href={counterLink(database, name, kind)} class="key">
       <Name text={name} />
       {database !== 0 && <span class="note"> database {database}</span>}
     </a>
@@ -120,7 +124,7 @@ export function CounterName({ database, name }: CounterProps): JSX.Element {
 }
 
 /** The first cell of a row about a counter. */
-export function CounterHeading(counter: CounterProps): JSX.Element {
+export function CounterHeading(counter: LinkProps): JSX.Element {
   return (
     <th scope="row">
       <CounterName {...counter} />

@@ -189,3 +189,17 @@ test("a customer has the windows of each key, and on request only what the user 
   for (const path of ["{a}", "{b}?onlyReadable=true", "calls:{a}?onlyReadable=true"])
     expect(await read(token, path)).toMatchObject({ code: "NOT_PERMITTED" });
 });
+
+test("a customer's decisions make it busy", async () => {
+  const admin = await server.client(adminSecret);
+  const plans = { only: { requests: { meter: "requests", max: 1_000_000 } } };
+  await admin("Q.PLANS", "APPLY", JSON.stringify({ prefix: "busy:", default: "only", plans }));
+  const stream = await watch(adminSecret);
+  const row = (): unknown => last(stream, "counters")?.busiest.find(({ key }) => key === "busy:{acme}");
+  await until(async () => {
+    await admin("Q.ADMIT", "busy:{acme}", "USE", "requests", "1");
+    return row() !== undefined;
+  });
+  expect(row()).toMatchObject({ value: null, isCustomer: true });
+  stream.close();
+});

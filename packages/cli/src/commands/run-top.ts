@@ -201,7 +201,10 @@ function counterRows({ scarce, empty, busiest }: CountersSection, sort: TopView[
   const nameOf = (row: { readonly database: number; readonly key: string }): string => `${row.database}:${row.key}`;
   const left = new Map([...empty, ...(scarce ?? [])].map((row) => [nameOf(row), row.left]));
   const shares = new Map(busiest.map((row) => [nameOf(row), `${(row.share * 100).toFixed(1)}%`]));
-  const listed = sort === "left" ? [...empty.slice(0, countersShown / 3), ...(scarce ?? [])] : busiest;
+  const listed =
+    sort === "left"
+      ? [...empty.slice(0, countersShown / 3), ...(scarce ?? [])]
+      : busiest.filter(({ isCustomer }) => !isCustomer);
   return listed.slice(0, countersShown).map(({ database, key, value }) => {
     const name = nameOf({ database, key });
     return { database, key, value, left: countText(left.get(name)), changes: shares.get(name) ?? "" };

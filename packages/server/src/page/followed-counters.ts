@@ -64,7 +64,8 @@ export class FollowedCounters {
   *sample(atMs: number): Generator<void> {
     yield* this.#scarce.advance();
     const busiest = this.#options.watched()?.busiestKeys?.(busiestMax) ?? [];
-    for (const wanted of [...this.#scarce.found, ...busiest]) this.#counter(wanted);
+    for (const wanted of [...this.#scarce.found, ...busiest.filter(({ isCustomer }) => !isCustomer)])
+      this.#counter(wanted);
     const positions = positionsOf(this.#options.handler);
     for (const counter of [...this.#counters.values()]) {
       if (counter.positions !== positions) {

@@ -512,20 +512,13 @@ function scarceCounter({ database, key, value, left, capacity }: LeftOfCounter):
   return [{ database, key: text, value: int64Format(value), left: int64Format(left), leftShare }];
 }
 
-/**
- * Describes a busy counter. Returns an empty list for other names, such as those of holds, and for deleted counters.
- */
-function busyCounter(watched: WatchedShards, { database, key, share }: BusyKey): readonly BusyCounter[] {
+/** Describes a busy counter or customer. Returns an empty list for other names, such as those of holds, and for deleted counters. */
+function busyCounter(watched: WatchedShards, { database, key, share, isCustomer }: BusyKey): readonly BusyCounter[] {
   const text = exactText(key);
+  if (text === undefined) return [];
+  const row = { database, key: text, share: Math.round(share * 1_000) / 1_000 };
+  if (isCustomer) return [{ ...row, value: null, isCustomer }];
   const machine = watched.machineOf(watched.map.shardOf(keySlot(key)));
   const description = machine?.read({ type: "describe", database, key });
-  if (text === undefined || description?.type !== "array") return [];
-  return [
-    {
-      database,
-      key: text,
-      value: integerText(fieldsOf("describe", description).value),
-      share: Math.round(share * 1_000) / 1_000,
-    },
-  ];
+  return description?.type === "array" ? [{ ...row, value: integerText(fieldsOf("describe", description).value) }] : [];
 }

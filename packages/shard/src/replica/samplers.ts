@@ -1,7 +1,15 @@
 /** Samples the changes of a node's shards, to find the busiest counters for operators, and slots for the planner. */
 import { type Clock, SeededRandom, stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { type CounterMachine, eachKeyIn, isRead, type KeyName, type KeySource, readRecordId } from "@quipu/state";
+import {
+  type CounterMachine,
+  eachKeyIn,
+  isDecision,
+  isRead,
+  type KeyName,
+  type KeySource,
+  readRecordId,
+} from "@quipu/state";
 
 /** The maximum number of tracked keys, and of tracked slots per shard. */
 const keysMax = 1_024;
@@ -14,6 +22,8 @@ const slotSamplesMin = 20;
 export interface BusyKey extends KeyName {
   /** The key's share of the counter changes that this node has seen in the last minute, 0 to 1. */
   readonly share: number;
+  /** Set if the key is the name of a customer, whose decisions count as one change each. */
+  readonly isCustomer?: true;
 }
 
 export interface BusySlot {
@@ -28,7 +38,7 @@ type AppliedState = Pick<CounterMachine, "appliedLsn" | "lastChangeOf" | "read" 
 export class Sampler {
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #sampling = new RecordSampling();
-  /** The changes of counters, by a character for the database and one for each byte of the key. */
+  /** The changes of counters, by a character for the database, one for the kind, and one for each byte of the key. */
   readonly #keys = new Tally<string>(keysMax);
   /** By shard, the commands for each slot. A refused command is work too, so it counts. */
   readonly #shards = new Map<number, { readonly epoch: number; readonly slots: Tally<number> }>();
@@ -50,9 +60,12 @@ export class Sampler {
     const { slots } = sampled;
     eachKeyIn(record, operationsMax, (key, times, database, isCounter, source) => {
       slots.add(keySlot(key), weight * times, nowMs);
-      if (!isCounter || (source !== undefined && isRead(source.operation))) return;
-      if (state !== undefined && !hasChanged(state, { database, key }, source)) return;
-      this.#keys.add(String.fromCharCode(database) + stringOfBytes(key), weight * times, nowMs);
+      const isCustomer = source !== undefined && isDecision(source.operation);
+      if (!isCustomer) {
+        if (!isCounter || (source !== undefined && isRead(source.operation))) return;
+        if (state !== undefined && !hasChanged(state, { database, key }, source)) return;
+      }
+      this.#keys.add(String.fromCharCode(database, Number(isCustomer)) + stringOfBytes(key), weight * times, nowMs);
     });
     slots.trim();
     this.#keys.trim();
@@ -63,8 +76,9 @@ export class Sampler {
     const shares = this.#keys.shares(this.#clock.monotonicMs());
     return shares.slice(0, countMax).map(([name, share]) => ({
       database: name.charCodeAt(0),
-      key: Uint8Array.from(name.slice(1), (character) => character.charCodeAt(0)),
+      key: Uint8Array.from(name.slice(2), (character) => character.charCodeAt(0)),
       share,
+      ...(name.charCodeAt(1) === 1 && { isCustomer: true }),
     }));
   }
 
