@@ -28,6 +28,9 @@ import { benchmarkHolds } from "./bench/groups/holds.ts";
 import { benchmarkHttp, benchmarkHttpNodes } from "./bench/groups/http.ts";
 import { benchmarkImport } from "./bench/groups/import.ts";
 import { benchmarkScripts, benchmarkSortedSets } from "./bench/groups/lua-scripts.ts";
+import { benchmarkInterfaces } from "./bench/groups/interfaces.ts";
+import { benchmarkMiddleware } from "./bench/groups/middleware.ts";
+import { benchmarkPython } from "./bench/groups/python.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkLargeState, benchmarkManyRetries } from "./bench/groups/large-state.ts";
@@ -110,6 +113,9 @@ const groups = {
   plans: [benchmarkPlans, "decisions under five limits vs. Lua in Redis and a function in PostgreSQL"],
   "plans-shared": [benchmarkSharedLimit, "decisions with a limit that all customers share vs. without"],
   "plans-large": [benchmarkLargePlans, "changing a plan of a million customers, and the memory of each"],
+  python: [benchmarkPython, "the Python client, blocking and with asyncio, vs. redis-py on Redis"],
+  middleware: [benchmarkMiddleware, "Express with five limits vs. rate-limiter-flexible on Redis (needs wrk)"],
+  interfaces: [benchmarkInterfaces, "each HTTP route, the command line, open() and Python, at ten times the size"],
   budgets: [benchmarkBudgets, "jobs against credit and three limits vs. Lua in Redis"],
   "budgets-spread": [benchmarkSpreadHolds, "jobs over shards and with a shared limit vs. jobs on one hash tag"],
   "budgets-ends": [benchmarkBudgetEnds, "the wait while a million windows or grants end"],

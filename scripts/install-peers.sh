@@ -3,7 +3,7 @@
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
 # FastAPI and Uvicorn, for the middleware; nginx, for forward-auth; and the tools that build and check the Python package.
 # If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck, Ruff, Caddy and Traefik, into the user's cache.
-# With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
+# With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs, and wrk, for benchmarks.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
 
@@ -53,6 +53,7 @@ declare -A program_of=(
 )
 if [ "${1:-}" = --all ]; then
   program_of+=(
+    [wrk]=/usr/bin/wrk
     [python3-limits]=/usr/lib/python3/dist-packages/limits
     [python3-django]=/usr/lib/python3/dist-packages/django
     [python3-django-redis]=/usr/lib/python3/dist-packages/django_redis

@@ -20,9 +20,9 @@ export interface CommandRun {
 const checkIntervalMs = 100;
 
 /** Runs the command. Rejects unless it ends with the exit code 0. */
-export async function runCommand(words: readonly string[]): Promise<CommandRun> {
+export async function runCommand(words: readonly string[], environment: NodeJS.ProcessEnv = {}): Promise<CommandRun> {
   const startedMs = performance.now();
-  const running = promisify(execFile)(quipuCommand, words);
+  const running = promisify(execFile)(quipuCommand, words, { env: { ...process.env, ...environment } });
   const pid = running.child.pid ?? 0;
   const last = { cpuSeconds: 0, megabytes: 0 };
   const look = async (): Promise<void> => {

@@ -45,7 +45,7 @@ const judge = (fifth: string): string => `
   if requests + 1 > ${plenty} or tokens + n > ${plenty} or session + held + n > ${plenty} or ${fifth}
     or credit < 0 or month + held + n > ${plenty} + credit then return {0} end`;
 
-const decide = `${readCustomer}${judge(`day + n > ${plenty}`)}
+export const decide = `${readCustomer}${judge(`day + n > ${plenty}`)}
   if not redis.call("SET", KEYS[3], 0, "NX", "EX", 3600) then return {1} end
   requests, tokens, day = requests + 1, tokens + n, day + n${book}${writeRates}
   redis.call("HSET", KEYS[1], "s", session, "se", sessionEnd, "d", day, "de", dayEnd, "m", month, "me", ARGV[2], "p", paid, "c", credit)
