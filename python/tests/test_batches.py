@@ -1,9 +1,11 @@
 """Tests that concurrent calls of `AsyncQuipu` go together, and that each stays a call of its own."""
 
 import asyncio
+import math
 import re
 import socket
 import threading
+import time
 import unittest
 import uuid
 from collections.abc import Awaitable, Callable
@@ -20,6 +22,7 @@ from quipudb import (
     Quipu,
     WrongCluster,
 )
+from quipudb._batch import Lateness
 from quipudb._io import ErrorReply
 from quipudb._stream import ReplyParser
 from test_client import ADDRESS, HOST, LOST, PORT, REFUSED, Fault, Proxy, lineage, until
@@ -95,8 +98,12 @@ class Batches(unittest.IsolatedAsyncioTestCase):
         company = asyncio.create_task(quipu.get("b:company"))
         await self.wait_until(lambda: len(self.proxy.faults) == len(faults))
         self.timers.clear()
+
+        async def join() -> None:
+            await company
+
         self.addAsyncCleanup(quipu.close)
-        self.addAsyncCleanup(asyncio.wait, [company])
+        self.addAsyncCleanup(join)
         self.addCleanup(ended.set)
         return quipu
 
@@ -107,7 +114,7 @@ class Batches(unittest.IsolatedAsyncioTestCase):
             await asyncio.sleep(0.005)
         self.fail("it did not happen")
 
-    async def stall(self, *calls: Awaitable[Any]) -> list["asyncio.Future[Any]"]:
+    async def stall(self, *calls: Awaitable[Any]) -> list["asyncio.Task[Any]"]:
         """Returns once a fault has met one of the calls."""
         faults, tasks = len(self.proxy.faults), [asyncio.ensure_future(call) for call in calls]
         await self.wait_until(lambda: len(self.proxy.faults) < faults)
@@ -225,6 +232,15 @@ class Batches(unittest.IsolatedAsyncioTestCase):
         async with AsyncQuipu(f"{proxy.address}?cluster=a") as quipu:
             results = await asyncio.gather(*(quipu.add(self.key) for _ in range(3)), return_exceptions=True)
         self.assertEqual(([type(each) for each in results], proxy.writes_with(self.key)), ([WrongCluster] * 3, []))
+
+
+class Late(unittest.TestCase):
+    def test_it_follows_the_last_batch_within_limits(self) -> None:
+        lateness = Lateness()
+        for took, expected in [(0.125, 0.375), (9, 0.5), (0.001, 0.1)]:
+            lateness.note_batch(took)
+            self.assertEqual(lateness.seconds_for(math.inf), expected)
+        self.assertLessEqual(lateness.seconds_for(time.monotonic() + 0.2), 0.05)
 
 
 class Replies(unittest.TestCase):

@@ -15,7 +15,7 @@ from collections.abc import (
 from contextlib import asynccontextmanager, contextmanager, nullcontext
 from typing import Any
 
-from ._batch import Batch, seconds_until_late
+from ._batch import Batch, Lateness
 from ._cluster import Cluster
 from ._io import UNSENT, ErrorReply, Io, Pool, has_succeeded, seconds_until
 from ._request import Request, encoded
@@ -34,6 +34,7 @@ class LoopPool(Pool):
         self.turns = asyncio.Semaphore(CONNECTIONS_MAX)
         self.batch: Batch | None = None
         """The latest one."""
+        self.lateness = Lateness()
         self.quick_calls = 0
         """Those in progress, in batches or on their own connections."""
         self._late_calls = 0
@@ -54,7 +55,7 @@ class LoopPool(Pool):
             is_late = True
             self._late_calls += 1
 
-        timer = asyncio.get_running_loop().call_later(seconds_until_late(deadline), become_late)
+        timer = asyncio.get_running_loop().call_later(self.lateness.seconds_for(deadline), become_late)
         self.quick_calls += 1
         try:
             yield
@@ -140,7 +141,7 @@ class AsyncIo(Io):
         if not pool.should_share:
             return UNSENT
         if pool.batch is None or not pool.batch.has_room(node):
-            pool.batch = Batch(self, cluster, node)
+            pool.batch = Batch(self, cluster, node, pool.lateness)
         pool.quick_calls += 1
         try:
             return await pool.batch.send(request, deadline)

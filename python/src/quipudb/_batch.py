@@ -11,18 +11,28 @@ from typing import Any
 
 from ._cluster import Cluster
 from ._errors import QuipuError, error_of
-from ._io import UNSENT, ErrorReply, Io, seconds_until
+from ._io import UNSENT, ErrorReply, Io, has_succeeded, seconds_until
 from ._request import Request
 
 # Beyond some dozens, a larger batch saves nothing, and its first call waits for its last.
 CALLS_MAX = 128
 # Far above a sync and a round trip within a region, and far below the deadline of an admission.
-LATE_SECONDS = 0.1
+LATE_SECONDS_MIN = 0.1
+LATE_SECONDS_MAX = 0.5
 
 
-def seconds_until_late(deadline: float) -> float:
-    """Leaves most of a short deadline to the copy."""
-    return min(LATE_SECONDS, seconds_until(deadline) / 4)
+class Lateness:
+    """Says when an attempt is late. If load makes all batches slow, copies would only add to it."""
+
+    def __init__(self) -> None:
+        self._seconds = LATE_SECONDS_MIN
+
+    def note_batch(self, seconds: float) -> None:
+        self._seconds = min(max(LATE_SECONDS_MIN, 3 * seconds), LATE_SECONDS_MAX)
+
+    def seconds_for(self, deadline: float) -> float:
+        """Leaves most of a short deadline to the copy."""
+        return min(self._seconds, seconds_until(deadline) / 4)
 
 
 class Seat:
@@ -49,9 +59,9 @@ class Seat:
 class Batch(Request):
     """To the cluster it is one request with one attempt. Each of its calls retries by itself."""
 
-    def __init__(self, io: Io, cluster: Cluster, node: str) -> None:
+    def __init__(self, io: Io, cluster: Cluster, node: str, lateness: Lateness) -> None:
         super().__init__()
-        self._io, self._cluster, self._node = io, cluster, node
+        self._io, self._cluster, self._node, self._lateness = io, cluster, node, lateness
         self._loop = asyncio.get_running_loop()
         self._seats: list[Seat] = []
         self._sent: list[Seat] = []
@@ -87,8 +97,9 @@ class Batch(Request):
     def _start(self) -> None:
         deadlines = [seat.deadline for seat in self._seats]
         self._task = task = self._io.start(self._attempt(self, max(deadlines)))
-        timer = self._loop.call_later(seconds_until_late(min(deadlines)), self._become_late)
-        task.add_done_callback(lambda _: self._end(task, timer))
+        timer = self._loop.call_later(self._lateness.seconds_for(min(deadlines)), self._become_late)
+        began = self._loop.time()
+        task.add_done_callback(lambda _: self._end(task, timer, began))
 
     async def _attempt(self, request: Request, deadline: float) -> Any:
         async with self._io.turn(deadline, is_quick=True):
@@ -125,8 +136,10 @@ class Batch(Request):
         for seat in self._seats:
             seat.wake()
 
-    def _end(self, task: "asyncio.Task[Any]", timer: asyncio.TimerHandle) -> None:
+    def _end(self, task: "asyncio.Task[Any]", timer: asyncio.TimerHandle, began: float) -> None:
         timer.cancel()
+        if has_succeeded(task):
+            self._lateness.note_batch(self._loop.time() - began)
         failure = None if task.cancelled() else task.exception()
         for seat in self._seats:
             if seat.words is not None and seat.outcome is UNSENT:

@@ -10,6 +10,7 @@ import { type BenchOptions, heading, print, row } from "../report.ts";
 
 const customers = 10_000;
 const secondsPerRun = 0.8;
+const warmUpSeconds = 4;
 
 const calls = [
   ["add", "additions"],
@@ -49,6 +50,9 @@ async function compare(python: PythonLoad, { pairs, scale }: BenchOptions): Prom
   const costs: string[] = [];
   heading(`One server and one process of ${await python.versions}`, "redis-py on Redis");
   for (const [call, what] of calls) {
+    // Node.js compiles the server's code first.
+    const { count: warmUpCalls } = await python.run("quipu", call, 64, warmUpSeconds * scale);
+    if (call === "decide") decided.quipu += warmUpCalls;
     for (const { name, callers, target } of loads) {
       const microseconds = { quipu: [] as number[], redis: [] as number[] };
       const runOf = (system: "quipu" | "redis", kind: PythonCall) => async (): Promise<number> => {
