@@ -24,7 +24,8 @@ const warmUpSeconds = 3;
 const fiveLimits = plansOf("known");
 const oneLimit: PlansFile = {
   prefix: "one:",
-  plans: { pro: { requests: { meter: "requests", per: "key", rate: "600/minute", burst: 1e12 } } },
+  default: "free",
+  plans: { free: {}, pro: { requests: { meter: "requests", per: "key", rate: "600/minute", burst: 1e12 } } },
 };
 
 const json = '["Content-Type"] = "application/json"';
