@@ -6,7 +6,7 @@ export type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents } from "./p
 export { badValue, isSingle, problem, type Refusal, refusalOfPass } from "./middleware/refusals.ts";
 export { customerKey } from "./pass-commands.ts";
 export type { Admission, Decision, PassPorts } from "./passes/decision.ts";
-export { recordOf } from "./passes/input.ts";
+export { entriesOf } from "./passes/input.ts";
 export { PassKeeper } from "./passes/keeper.ts";
 export { describePass } from "./passes/unbooked.ts";
 export { isOutage } from "./reply-errors.ts";

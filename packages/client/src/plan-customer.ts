@@ -8,7 +8,7 @@ import { type CallOptions, callOptions, countDown } from "./deadline.ts";
 import { invalidReply, itemsOf, type Operation, operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { customerKey, limitStateOf } from "./pass-commands.ts";
 import type { Attributes, LimitState } from "./passes/decision.ts";
-import { attributePairs, checkedAmount, checkName, invalid, namesOf, recordOf } from "./passes/input.ts";
+import { attributePairs, checkedAmount, checkName, entriesOf, invalid, namesOf } from "./passes/input.ts";
 import { type GrantResult, type PeriodResult, type RevokeResult, withJson } from "./results.ts";
 import type { Transport } from "./transport.ts";
 
@@ -97,7 +97,7 @@ export class PlanCustomer {
   /** Reads the plan, and what is left of each limit. A limit with `per` is listed only if `per` has its attribute. */
   async limits(options: { readonly per?: Attributes } & CallOptions = {}): Promise<CustomerLimits> {
     checkOptions(options, { per: true, ...callOptions });
-    const per = Object.entries(recordOf<string>(attributePairs(options.per))).flatMap((pair) => ["PER", ...pair]);
+    const per = entriesOf<string>(attributePairs(options.per)).flatMap((pair) => ["PER", ...pair]);
     return await sendAlone(this.#plans.transport, limitsCommand, this.#key, ["Q.LIMITS", this.#key, ...per], options);
   }
 

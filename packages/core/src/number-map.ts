@@ -5,7 +5,9 @@
  * is in the old generation, it keeps all later ones alive until the next full collection, with their content: so every
  * short-lived entry is copied twice, as if it were long-lived. This map has no such chain. It has no order either.
  */
-const capacityMin = 16;
+
+/** V8 keeps a typed array of up to 64 bytes in its heap, which is much cheaper. Each decision over HTTP makes a map. */
+const capacityMin = 8;
 /**
  * Shrinks only below this load: memory is released after a burst, but normal changes do not make the map grow again
  * each time.

@@ -19,7 +19,7 @@ const counters = 100_000;
 const customers = 10_000;
 const secondsPerRun = 2;
 /** Node.js compiles the code of each route first. */
-const warmUpSeconds = 3;
+const warmUpSeconds = 4;
 
 const fiveLimits = plansOf("known");
 const oneLimit: PlansFile = {
@@ -87,8 +87,8 @@ export async function benchmarkHttp({ pairs, scale }: BenchOptions): Promise<voi
     const rate = async (to: string, request: string, count = connections, seconds = secondsPerRun): Promise<number> =>
       (await runWrk(to, request, count, seconds * scale)).perSecond;
     heading(`HTTP on one server, ${connections} connections`, "node:http with a sync");
+    for (const [, request] of workloads) await rate(url, request, connections, warmUpSeconds);
     for (const [name, request, target] of workloads) {
-      await rate(url, request, connections, warmUpSeconds);
       const summary = await interleaved(
         pairs,
         () => rate(url, request),

@@ -72,8 +72,10 @@ export function attributePairs(attributes: Attributes | undefined): Pairs {
 }
 
 /** The reverse of {@link amountPairs} and {@link attributePairs}. */
-export function recordOf<Value>(pairs: Pairs): Record<string, Value> {
-  return Object.fromEntries(pairs.flatMap((name, at) => (at % 2 === 0 ? [[name, pairs[at + 1]]] : []))) as never;
+export function entriesOf<Value>(pairs: Pairs): (readonly [string, Value])[] {
+  const entries: (readonly [string, Value])[] = [];
+  for (let at = 0; at < pairs.length; at += 2) entries.push([pairs[at] as string, pairs[at + 1] as Value]);
+  return entries;
 }
 
 function fewNamesOf(record: object, place: string): readonly string[] {

@@ -1,6 +1,6 @@
 /** What the client has given up telling the server about a pass. */
 import type { Admission, Attributes, Pairs } from "./decision.ts";
-import { recordOf } from "./input.ts";
+import { entriesOf } from "./input.ts";
 
 /** Usage that may not be booked, or an admission that may not be undone. It is plain JSON. Pass it to `plans.resend()`. */
 export interface UnbookedPass {
@@ -26,6 +26,7 @@ export function unbookedPass(
   totals: Pairs,
   reason: string,
 ): UnbookedPass {
+  const recordOf = <Value>(pairs: Pairs): Record<string, Value> => Object.fromEntries(entriesOf<Value>(pairs));
   const amounts = { use: recordOf<number>(use), per: recordOf<string>(per), totals: recordOf<number>(totals) };
   return { prefix, customer, id, action, atMs, ...amounts, reason };
 }

@@ -132,11 +132,13 @@ async function judge(call: ProxyCall, passes: NodePasses): Promise<Refusal | und
 }
 
 function amountsOf(use: readonly string[]): Readonly<Record<string, number>> {
-  const amounts = Object.fromEntries(
-    use.map((text) => text.split(":")).map(([meter, amount]) => [meter, Number(amount)]),
-  );
-  if (Object.keys(amounts).length === use.length) return amounts as Record<string, number>;
-  throw new QuipuError("INVALID_ARGUMENT", "use names a meter twice");
+  const amounts: Record<string, number> = {};
+  for (const text of use) {
+    const colon = text.indexOf(":");
+    amounts[text.slice(0, colon)] = Number(text.slice(colon + 1));
+  }
+  if (Object.keys(amounts).length === use.length) return amounts;
+  throw new QuipuError("INVALID_ARGUMENT", "use must name different meters");
 }
 
 interface Identity {

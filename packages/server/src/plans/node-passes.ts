@@ -13,10 +13,10 @@ import {
   customerKey,
   type Decision,
   describePass,
+  entriesOf,
   isOutage,
   PassKeeper,
   type PassPorts,
-  recordOf,
 } from "quipudb-client/internal";
 import { decisionOf } from "./decisions.ts";
 
@@ -108,13 +108,13 @@ function tooLate(timeoutMs: number): QuipuError {
 
 function fieldsOf(admission: Admission, database: number, hasAmounts: boolean) {
   const { prefix, customer, id, atMs, forMs, use, per } = admission;
-  const meters = Object.entries(hasAmounts ? recordOf<number>(use) : {}).map(([name, known]): Demand => ({
+  const meters = entriesOf<number>(hasAmounts ? use : []).map(([name, known]): Demand => ({
     name: encodeUtf8(name),
     known,
     estimate: null,
     used: null,
   }));
-  const attributes = Object.entries(hasAmounts ? recordOf<string>(per) : {}).map(([name, value]): Attribute => ({
+  const attributes = entriesOf<string>(hasAmounts ? per : []).map(([name, value]): Attribute => ({
     name: encodeUtf8(name),
     value: encodeUtf8(value),
   }));
