@@ -138,7 +138,7 @@ function amountsOf(use: readonly string[]): Readonly<Record<string, number>> {
     amounts[text.slice(0, colon)] = Number(text.slice(colon + 1));
   }
   if (Object.keys(amounts).length === use.length) return amounts;
-  throw new QuipuError("INVALID_ARGUMENT", "use must name different meters");
+  throw new QuipuError("INVALID_ARGUMENT", "use names a meter twice, or one that cannot exist");
 }
 
 interface Identity {
