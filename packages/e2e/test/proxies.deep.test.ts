@@ -196,6 +196,26 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
     expect(await billed(`${name}-sly`)).toBe(4);
   });
 
+  // A node hangs up while the proxy is still sending them, which must not count as a failure of that node.
+  test.each(names)("behind %s, a stranger's huge headers keep no customer out", async (name) => {
+    const key = await keyOf(`${name}-patient`, "large");
+    const huge = ["X-Padding", "x".repeat(900_000)];
+    let isOver = false;
+    const strangers = [1, 2, 3, 4].map(async () => {
+      for (; !isOver; await sleep(5)) await ask(name, huge).catch(() => undefined);
+    });
+    try {
+      for (let count = 0; count < 40; count++, await sleep(50)) {
+        const { status, body } = await ask(name, ["X-API-Key", key]);
+        // A busy machine can miss a deadline, but then a node has answered.
+        if (status !== 200) expect(body).toContain('"status":503');
+      }
+    } finally {
+      isOver = true;
+      await Promise.all(strangers);
+    }
+  });
+
   /** Sends requests through all proxies while `faults` runs. Returns the statuses, after checking the bills. */
   async function underLoad(label: string, faults: () => Promise<void>): Promise<Record<Name, Set<number>>> {
     const statuses = { nginx: [] as number[], caddy: [] as number[], traefik: [] as number[] };
