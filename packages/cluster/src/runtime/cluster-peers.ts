@@ -120,8 +120,9 @@ export class ClusterPeers {
   #relaysTo(name: string): readonly number[] {
     const node = this.#options.node();
     const number = this.#registryController.numberOf(name);
-    const member = node?.reachable.find((each) => nodeOf(each) === number);
-    return member === undefined ? [] : (node?.nextHops(member).map(nodeOf) ?? []);
+    // A node that has lost its disk is a new member, and its link may still name the old one.
+    const members = node?.reachable.filter((each) => nodeOf(each) === number) ?? [];
+    return members.flatMap((member) => node?.nextHops(member).map(nodeOf) ?? []);
   }
 
   /** Without its reports, a peer only looks stale. This names the cause. */

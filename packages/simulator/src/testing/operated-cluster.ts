@@ -57,6 +57,8 @@ export class OperatedCluster extends PlacedCluster {
   hasBeats = false;
   /** The time by which the wall clock of the next process on a host is ahead. */
   readonly aheadMsByHost: Map<number, number> = new Map();
+  /** False for two hosts that have no link, so that neither frames nor control messages pass. */
+  connects: (from: number, to: number) => boolean = () => true;
   /** The monitor of the nodes that start from now on. By default, each has its own. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
@@ -250,7 +252,7 @@ export class OperatedCluster extends PlacedCluster {
   }
 
   #isCut(from: number, to: number): boolean {
-    return this.host(from).isCut || this.host(to).isCut;
+    return this.host(from).isCut || this.host(to).isCut || !this.connects(from, to);
   }
 
   /** Returns the network of a node, restricted to the nodes to which it has a link. */
