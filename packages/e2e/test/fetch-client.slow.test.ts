@@ -306,6 +306,16 @@ test.each([-72, -0.5, 0.5, 72])("a clock that is wrong by %d hours fails no call
   await eventually(async () => expect(await admin.getMany(["n", ...books])).toEqual([1n, 2n, 5n]));
 });
 
+test("a key outlasts the ten minutes if a copy of its request has a time in the future", async () => {
+  const { port } = await openQuipu();
+  const wall = vi.spyOn(webClock, "wallMs").mockImplementation(() => Date.now() + 25 * 3_600_000);
+  onTestFinished(() => wall.mockRestore());
+  const proxy = await proxyTo(port);
+  const counter = connect(urlOf([proxy.port])).counter("n");
+  expect([await counter.add(), await counter.add()]).toEqual([1n, 2n]);
+  expect(proxy.bodies.map((body) => body.includes("FOR"))).toEqual([true, false, true]);
+});
+
 test("a machine that wakes after the server has forgotten a key does not repeat the change", async () => {
   const { admin, port } = await openQuipu();
   // The call begins twenty minutes ago, by the date. Its monotonic clock does not notice them.

@@ -164,7 +164,7 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
       {most === undefined ? (
         <p class="note">No counters have changed in the last minute.</p>
       ) : (
-        <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
+        <Table columns={["Counter or customer", { number: "Value" }, { number: "Changes" }]}>
           {busiest.slice(0, rowsShown).map(({ database, key, value, share, isCustomer }) => (
             <tr key={`${database}:${isCustomer}:${key}`}>
               <CounterHeading database={database} name={key} kind={isCustomer ? "customer" : "counter"} />

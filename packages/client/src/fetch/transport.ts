@@ -121,11 +121,12 @@ export class FetchTransport implements Transport {
     const { servers } = this;
     const elapsedMs = stopwatch();
     let atMs = Math.min(servers.timeMs(), servers.hints.trustsDate ? webClock.wallMs() : Infinity);
+    let retention = isGenerated ? ["FOR", String(generatedKeyMs)] : [];
     return {
       operation,
       bytes() {
         const time = ["AT", String(Math.max(0, Math.floor(atMs)))];
-        const head = ["Q.ONCE", idempotencyKey, ...time, ...(isGenerated ? ["FOR", String(generatedKeyMs)] : [])];
+        const head = ["Q.ONCE", idempotencyKey, ...time, ...retention];
         const out = new RespWriter(3, undefined, body.length + usualBytes);
         out.arrayHeader(head.length + words);
         for (const word of head) out.bulkText(word);
@@ -137,6 +138,8 @@ export class FetchTransport implements Transport {
         const firstMs = servers.timeMs() - elapsedMs();
         if ((isTooOld ? firstMs - atMs : atMs - firstMs) < sameTimeMs) return false;
         if (isTooOld) servers.hints.trustsDate = false;
+        // A copy that is too new now becomes valid later, so its key must be kept for as long as any.
+        else retention = [];
         atMs = firstMs;
         return true;
       },
