@@ -77,3 +77,16 @@ test("a spool asks again after one node has trimmed the log, because another one
   expect(await location.blobs.list("spool/")).not.toEqual([]);
   spool.close();
 });
+
+test.each(["STATE_DIVERGED", "DISK_FULL"] as const)(
+  "a state that fails with %s may be asked for again",
+  async (code) => {
+    const cluster = await started();
+    const { checkpointer } = cluster.host(1).up.shards.of(0).parts;
+    vi.spyOn(checkpointer as NonNullable<typeof checkpointer>, "pinState").mockRejectedValueOnce(
+      new QuipuError(code, "no"),
+    );
+    await expect(takeState(cluster)).rejects.toMatchObject({ code: "OVERLOADED" });
+    expect(await takeState(cluster)).toBeGreaterThan(0);
+  },
+);

@@ -1,6 +1,6 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type ClusterNode, type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, hasCode, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
@@ -106,8 +106,8 @@ export class NodeBackupSource implements FollowedCluster {
       return { ...state, keys, hasOnlyUp, logTimeMs, epoch, sent, chunks, releaseLog };
     } catch (error) {
       release();
-      // The caller would take DISK_FULL for its own store, and remove old backups.
-      if (!hasCode(error, "DISK_FULL")) throw error;
+      // This is the node's own trouble. With another code, a standby would give up, or a backup blame its own store.
+      if (!(error instanceof QuipuError) || error.code === "OVERLOADED") throw error;
       throw new QuipuError("OVERLOADED", `the node cannot write a checkpoint of shard ${shard}: ${error.message}`);
     }
   }
