@@ -1,4 +1,4 @@
-/** What passes ask of a server and what it answers, whatever the protocol. */
+/** The requests and answers of passes, whatever the protocol. */
 import type { Clock, QuipuError, ShownLimit, Verdict } from "@quipu/core";
 
 /** An amount from 0 to 10^15 for each meter, such as `{ requests: 1, tokens: 350 }`. */

@@ -1,4 +1,4 @@
-/** What the client has given up telling the server about a pass. */
+/** Unbooked passes: the usage and the cancellations that the client has given up sending. */
 import type { Admission, Attributes, Pairs } from "./decision.ts";
 import { entriesOf } from "./input.ts";
 
