@@ -146,6 +146,24 @@ describe("go-back-N", () => {
     expect(machine.read(get("a"))).toEqual({ type: "integer", value: 1 });
   });
 
+  test("a record that has overtaken a late one is repeated, even if the late one is applied before its append fails", async () => {
+    const { clock, add, log } = await world({ recordsInFlightMax: 2 });
+    const caller = new RecordingCaller();
+    log.automatic = false;
+    for (const tag of [1, 2]) {
+      add(caller, tag, "a");
+      await clock.settle();
+    }
+    log.pending.reverse();
+    log.settle("kept-and-acknowledged"); // Ignored, because its predecessor is missing.
+    log.settle("kept");
+    await clock.settle();
+    log.automatic = true;
+    clock.advance(1_000);
+    await clock.settle();
+    expect(caller.replies).toEqual(["1:1", "2:2"]);
+  });
+
   test("a refused append gives its callers a definite error, and its number is reused", async () => {
     const { clock, add, log } = await world();
     const caller = new RecordingCaller();

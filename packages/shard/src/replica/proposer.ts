@@ -188,8 +188,11 @@ export class Proposer {
     batch.copies += 1;
     this.#appending += 1;
     this.#log.append([record]).then(this.#appendEnded, (error: unknown) => {
+      const failure = asQuipuError(error);
       // Otherwise the record was applied or returned in the meantime, and the batch may be in use for another.
-      if (batch.record === record && this.#unresolved.includes(batch)) this.#failed(batch, asQuipuError(error));
+      if (batch.record === record && this.#unresolved.includes(batch)) this.#failed(batch, failure);
+      // It may have reached the log behind later records, which are then void.
+      else if (failure.outcome === "unknown" && this.#unresolved.length > 0) this.#failure ??= failure;
       this.#appendEnded();
     });
   }
