@@ -1,4 +1,5 @@
 /** Nodes of a real cluster serve keys of shards whose replicas are on other nodes, also while replicas come and go. */
+import { submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
@@ -50,4 +51,14 @@ test("while a replica leaves a node and comes back, its callers' commands are do
   const expected = Array.from({ length: tag }, (_, number) => `${number}:${number + 1}`);
   expect(caller.replies.toSorted((a, b) => parseInt(a) - parseInt(b))).toEqual(expected);
   cluster.allFine();
+});
+
+test("a node's first command for a shard elsewhere may be one of the latest feature level", async () => {
+  const cluster = await fourNodes();
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  const key = new TextEncoder().encode(`api:{${cluster.keyOf(1)}}`);
+  const asked = submit(cluster.host(4).up.shards.handler(1), { type: "setPlan", database: 0, key, plan: null });
+  // There are no plans, but only the shard can know that.
+  expect((await cluster.result(asked))?.outcome).toMatchObject({ type: "error", code: "NOT_FOUND" });
 });

@@ -21,7 +21,7 @@ export {
   longRestMs,
 } from "./common/controller.ts";
 export { DecisionHandler } from "./decisions/decision-handler.ts";
-export { type DecisionListener, Decisions } from "./decisions/decisions.ts";
+export { type Decision, type DecisionListener, Decisions } from "./decisions/decisions.ts";
 export { type ChannelQuery, type ChannelStart, Subscriber, type Subscription } from "./events/channels.ts";
 export { EventLink } from "./events/event-messages.ts";
 export { EventService } from "./events/event-service.ts";

@@ -85,6 +85,7 @@ export type Effect =
   | "grant charged back"
   | "hold streamed over shards"
   | "pass admitted"
+  | "decision written by the leader"
   | "pass grown"
   | "pass canceled"
   | "lapsed pass reported"

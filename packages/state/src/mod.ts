@@ -213,7 +213,14 @@ export {
 export { isDecision } from "./operations/plans.ts";
 export { needsShared } from "./plans/head.ts";
 export type { Admit, Demand, Report } from "./plans/request.ts";
-export { decideShared, recoverShared, sharedNameOf, type SharedSteps, type SharingNode } from "./plans/shared-steps.ts";
+export {
+  decideShared,
+  recoverShared,
+  sharedNameOf,
+  type SharedSteps,
+  type SharingNode,
+  verdictOf,
+} from "./plans/shared-steps.ts";
 export { type CheckedPlans, checkPlans } from "./book/check-plans.ts";
 export { bookAt, compilePlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
 export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";

@@ -148,6 +148,15 @@ export async function benchmarkHttpNodes({ pairs, scale, nodes }: BenchOptions):
       () => rate(true),
     );
     row("asking any node", summary, "–");
+    const recordsPerThousand = async (isToLeaders: boolean): Promise<string> => {
+      const before = await cluster.records();
+      const decisions = (await rate(isToLeaders)) * Math.ceil(secondsPerRun * scale);
+      return ((1_000 * ((await cluster.records()) - before)) / decisions).toFixed(0);
+    };
+    const [any, leaders] = [await recordsPerThousand(false), await recordsPerThousand(true)];
+    print(
+      `\nA thousand decisions take ${any} log records when asking any node, and ${leaders} when asking the leader.`,
+    );
   } finally {
     await cluster.stop();
   }

@@ -1,7 +1,7 @@
 /** Quipu for benchmarks: a single server, or a cluster whose nodes can be killed and restarted one by one. */
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import type { ClusterShardStatus } from "@quipu/cluster";
+import type { ClusterShardStatus, NodeStatus } from "@quipu/cluster";
 import { ChildServer, LocalCluster, type LocalClusterOptions } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/platform/process/free-port";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
@@ -310,6 +310,17 @@ export class QuipuCluster implements Peer {
       readonly cluster: { readonly shards: readonly ClusterShardStatus[] };
     };
     return cluster.shards;
+  }
+
+  /** Returns the number of records in the logs of all shards. */
+  async records(): Promise<number> {
+    const positions = new Map<number, number>();
+    for (const url of this.httpUrls) {
+      const { shards } = (await (await fetch(`${url}/v1/cluster`)).json()) as Pick<NodeStatus, "shards">;
+      for (const { shard, appliedPosition } of shards)
+        positions.set(shard, Math.max(positions.get(shard) ?? 0, Number(appliedPosition)));
+    }
+    return [...positions.values()].reduce((sum, each) => sum + each, 0);
   }
 
   async #hasSettled(replicas: number): Promise<boolean> {

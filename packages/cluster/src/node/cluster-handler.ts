@@ -47,7 +47,15 @@ export class ClusterHandler {
     const ranked = { rankOf: (shard: number) => rankOf(node, shard) };
     this.#handler = new DecisionHandler(
       node.handler,
-      new Decisions({ shards, clock, random, monitor, onDecision, ...ranked }),
+      new Decisions({
+        shards,
+        clock,
+        random,
+        monitor,
+        onDecision,
+        ...ranked,
+        askLeader: (...asked) => node.askLeader(...asked),
+      }),
     );
     let router = shards.map.isUndivided ? undefined : this.#route();
     node.openShards?.returns.add(([returned, slots]) => {

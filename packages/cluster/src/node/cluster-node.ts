@@ -21,6 +21,8 @@ import { invariant, QuipuError, sleep, type VersionRange, withTimeout } from "@q
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import {
+  type Decision,
+  type RemoteShard,
   type ControllerMonitor,
   isTemporary,
   type ReplicaHandler,
@@ -241,6 +243,7 @@ export class ClusterNode {
       limits: shardExtras(this.#options).replica,
       shards: () => this.#shards,
       isDrained: (shard, member) => topology.placementOf(shard).drained.includes(nodeOf(member)),
+      featureLevel: () => Math.min(topology.featureLevel, this.featureLevels.max),
       recoveredAt,
     });
     this.#remoteShards = remoteShards;
@@ -555,6 +558,13 @@ export class ClusterNode {
     // A node that stops closes its groups before it forgets its shards.
     const group = isElsewhere ? undefined : (log.group ?? this.metadataGroup);
     return group?.namedLeadership ?? { role: "follower", term: term(0), leader: undefined };
+  }
+
+  /** See {@link RemoteShard.decide}. During an election, a node with a replica waits with its own record. */
+  askLeader(shard: number, decision: Decision, user: string | undefined): ReturnType<RemoteShard["decide"]> {
+    const { role, leader } = this.leadershipOf(shard);
+    if (role === "leader" || (leader === undefined && this.#shards?.hasReplica(shard) !== false)) return undefined;
+    return this.#remoteShards?.of(shard).decide(decision, user, leader);
   }
 
   /** In a datastore, the leaders follow from the metadata, so its position serves as their term. */

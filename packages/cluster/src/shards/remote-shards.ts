@@ -36,6 +36,7 @@ export interface RemoteShardsOptions {
   readonly shards: () => ShardsOfNode | undefined;
   /** True if the member's replica is about to be removed, and takes no forwarded requests. */
   readonly isDrained: (shard: number, member: MemberId) => boolean;
+  readonly featureLevel: () => number;
   /** See {@link Placement.recoveredAt}. */
   readonly recoveredAt: (shard: number) => number | undefined;
 }
@@ -68,6 +69,7 @@ export class RemoteShards {
       writeTimes,
       gate,
       failpoint: node.failpoints?.cluster,
+      featureLevel: this.#options.featureLevel,
       identity: () => backend.nextIdentity(),
       replicas: () => {
         const others = link.peers().filter((member) => !isDrained(shard, member));

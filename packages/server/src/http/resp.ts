@@ -56,6 +56,7 @@ export async function registerResp(
         const conversation: Conversation = {
           server,
           user: userOf(request),
+          isSingle: true,
           // Only the last reply stays in the writer.
           measure(value, before) {
             out.truncate(0);

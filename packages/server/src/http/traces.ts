@@ -91,6 +91,10 @@ class TracedCaller implements Caller {
     this.#span = span;
   }
 
+  get isSingle(): boolean | undefined {
+    return this.#caller.isSingle;
+  }
+
   deliverInteger(tag: number, value: Int64): void {
     this.#addStages();
     this.#caller.deliverInteger(tag, value);

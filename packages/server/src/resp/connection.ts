@@ -105,6 +105,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   routing: Caller["routing"];
   deciding: Caller["deciding"];
   user: Caller["user"];
+  isSingle = false;
   subscriptions: RespConnection["subscriptions"];
 
   #life: Life = "open";

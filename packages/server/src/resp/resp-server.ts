@@ -250,8 +250,8 @@ export class RespServer implements ConnectionOwner {
   }
 
   /** Adds a client that did not connect through the port. With `user`, it is logged in already. */
-  accept(socket: ClientStream, user?: User): void {
-    if (this.#admit(socket)) this.#begin(socket, user);
+  accept(socket: ClientStream, user?: User, isSingle: boolean = false): void {
+    if (this.#admit(socket)) this.#begin(socket, user, isSingle);
   }
 
   /**
@@ -271,7 +271,7 @@ export class RespServer implements ConnectionOwner {
     return true;
   }
 
-  #begin(socket: ClientStream, user?: User): void {
+  #begin(socket: ClientStream, user?: User, isSingle: boolean = false): void {
     if (this.#closed !== undefined) {
       socket.destroy();
       return;
@@ -279,6 +279,7 @@ export class RespServer implements ConnectionOwner {
     this.#lastId += 1;
     this.statistics.connectionsReceived += 1;
     const connection = new Connection(this, socket, this.#lastId);
+    connection.isSingle = isSingle;
     this.#connections.set(this.#lastId, connection);
     this.memory.add(connection);
     if (user === undefined) return;

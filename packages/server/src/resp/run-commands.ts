@@ -21,6 +21,8 @@ const limits: ReplyLimits = { ...replyLimits, depthMax: 128 };
 export interface Conversation {
   readonly server: Pick<RespServer, "accept" | "memory">;
   readonly user: User;
+  /** True if only one of the commands is a request to a shard. See `Caller.isSingle`. */
+  readonly isSingle?: boolean;
   /** Adds the size of a reply, in bytes, to that of the earlier ones. If it throws, the request ends with that error. */
   readonly measure: (reply: ReplyValue, before: number) => number;
   /** Registers a callback for when the client stops waiting. */
@@ -32,7 +34,7 @@ export interface Conversation {
  * if there are fewer replies; the commands may then have been executed.
  */
 export function runCommands(
-  { server, user, measure, onLeave }: Conversation,
+  { server, user, isSingle, measure, onLeave }: Conversation,
   commands: readonly CommandArguments[],
 ): Promise<readonly ReplyValue[]> {
   return new Promise((resolve, reject) => {
@@ -69,7 +71,7 @@ export function runCommands(
     });
     server.memory.add(holder);
     onLeave(() => socket.destroy());
-    server.accept(socket, user);
+    server.accept(socket, user, isSingle);
     const writer = new RespWriter(2);
     for (const words of commands) appendCommand(writer, words);
     socket.client.write(writer.take());

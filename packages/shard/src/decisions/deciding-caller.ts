@@ -5,6 +5,8 @@
  * - The caller gets its replies in the order of its requests.
  * - Decisions with the same id run in order. Others don't wait for each other.
  * - Any other request waits for earlier decisions on its slots, and later requests wait behind it.
+ *
+ * The decision of a caller that has no order to keep goes to the shard's leader (docs/design/plans.md#asking-the-leader).
  */
 import { type Int64, InternalError, type Lsn, NumberMap, QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -16,6 +18,7 @@ import {
   type OutcomeValue,
   type ReadOperation,
   sharedNameOf,
+  verdictOf,
 } from "@quipu/state";
 import type { Caller, HandlerRequest, RequestHandler } from "../requests/caller.ts";
 import { commandOf, reachOf, type Request } from "../router/reach.ts";
@@ -33,6 +36,8 @@ const tagMask = 2 ** 30 - 1;
 interface Turn {
   readonly tag: number;
   decision: Decision | undefined;
+  /** True if the leader may have applied the decision, or may still apply it. */
+  isInDoubt: boolean;
   answer: Answer | undefined;
   next: Turn | undefined;
 }
@@ -82,7 +87,7 @@ export class DecidingCaller implements Caller {
   }
 
   submit(tag: number, request: OrderedRequest | { readonly type: "localReply" }): void {
-    const turn: Turn = { tag, decision: undefined, answer: undefined, next: undefined };
+    const turn: Turn = { tag, decision: undefined, isInDoubt: false, answer: undefined, next: undefined };
     if (this.#last === undefined) this.#first = turn;
     else this.#last.next = turn;
     this.#last = turn;
@@ -100,8 +105,20 @@ export class DecidingCaller implements Caller {
         else this.#share(turn, decision, sharedName, undefined);
         return;
       }
+      const mayLeave = this.#caller.isSingle === true && decision.id !== null;
+      const asked = mayLeave ? this.#decisions.askLeader(decision, this.user) : undefined;
+      if (asked !== undefined) return void asked.then((result) => this.#heardLeader(turn, decision, result));
     }
     this.#send(turn, request);
+  }
+
+  #heardLeader(turn: Turn, decision: Decision, result: Result): void {
+    if (result instanceof QuipuError) {
+      // Its id makes it safe to repeat.
+      turn.isInDoubt = result.outcome === "unknown";
+      this.#send(turn, { type: "write", command: decision });
+    } else if (needsShared(result)) this.#share(turn, decision, sharedNameOf(decision.key), result);
+    else this.#settle(turn, result);
   }
 
   #send(receiver: Turn | SharedDecision, request: OrderedRequest): void {
@@ -229,7 +246,9 @@ export class DecidingCaller implements Caller {
   }
 
   /** Delivers replies up to the first request without an answer. The caller may submit more requests meanwhile. */
-  #answer(turn: Turn, answer: Answer): void {
+  #answer(turn: Turn, given: Answer): void {
+    // A refusal leaves no trace that would stop the leader's copy.
+    const answer = turn.isInDoubt && !isAllowed(given as Result) ? unansweredLeader() : given;
     turn.answer = answer;
     if (turn.decision !== undefined && (answer as OutcomeValue).type === "array")
       this.#decisions.onDecision?.(turn.decision, answer as OutcomeValue);
@@ -249,6 +268,14 @@ export class DecidingCaller implements Caller {
 
 function idTextOf({ database, key }: Decision, id: Uint8Array): string {
   return keyText(database, key) + keyText(0, id);
+}
+
+function isAllowed(result: Result): boolean {
+  return !(result instanceof QuipuError) && result.type === "array" && verdictOf(result) === "ALLOWED";
+}
+
+function unansweredLeader(): QuipuError {
+  return new QuipuError("INDOUBT", "the shard's leader did not answer; the decision may have been made");
 }
 
 function tooManyShared(): QuipuError {

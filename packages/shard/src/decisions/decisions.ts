@@ -1,6 +1,6 @@
 /** What all decisions of one node have in common. */
-import { type Clock, type Random, TurnTask } from "@quipu/core";
-import type { ShardMap } from "@quipu/routing";
+import { type Clock, type QuipuError, type Random, TurnTask } from "@quipu/core";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import { type Admit, type OutcomeValue, type Report, sharedNameOf } from "@quipu/state";
 import type { ControllerMonitor } from "../common/controller.ts";
 import type { ShardHandler } from "../requests/caller.ts";
@@ -15,6 +15,13 @@ export type Decision = Admit | Report;
 /** Gets each decision that a client gets, but no error. It is called in the middle of a record, and must not throw. */
 export type DecisionListener = (operation: Decision, decision: OutcomeValue) => void;
 
+/** Sends a decision to the shard's leader. Returns undefined if this node should write it, for example as the leader. */
+type AskLeader = (
+  shard: number,
+  decision: Decision,
+  user: string | undefined,
+) => Promise<OutcomeValue | QuipuError> | undefined;
+
 export interface DecisionsOptions {
   readonly shards: ShardSet;
   readonly clock: Clock;
@@ -23,6 +30,7 @@ export interface DecisionsOptions {
   readonly rankOf?: (shard: number) => number;
   readonly monitor?: ControllerMonitor | undefined;
   readonly onDecision?: DecisionListener | undefined;
+  readonly askLeader?: AskLeader;
 }
 
 /** Decisions under shared limits that a node has in progress: about one second of its maximum load. */
@@ -37,6 +45,7 @@ export class Decisions {
   sharedCount = 0;
   readonly #shards: ShardSet;
   readonly #random: Random;
+  readonly #askLeader: AskLeader | undefined;
   readonly #replying: TurnTask;
   readonly #unflushed = new Set<{ flush(): void }>();
   /** With several shards, the coordinator has its own. */
@@ -44,7 +53,8 @@ export class Decisions {
   #idPrefix: string | undefined;
   #lastId = 0;
 
-  constructor({ shards, clock, random, rankOf = () => 0, monitor, onDecision }: DecisionsOptions) {
+  constructor({ shards, clock, random, rankOf = () => 0, monitor, onDecision, askLeader }: DecisionsOptions) {
+    this.#askLeader = askLeader;
     this.#shards = shards;
     this.#random = random;
     this.onDecision = onDecision;
@@ -68,6 +78,10 @@ export class Decisions {
 
   handlerOf(slot: number): ShardHandler {
     return this.#shards.handler(this.map.shardOf(slot));
+  }
+
+  askLeader(decision: Decision, user: string | undefined): ReturnType<AskLeader> {
+    return this.#askLeader?.(this.map.shardOf(keySlot(decision.key)), decision, user);
   }
 
   /**

@@ -1,7 +1,7 @@
 /**
  * The forwarding service: a node with a replica of a shard serves nodes without one (forwarding nodes). It appends
  * their records unchanged, and returns the outcomes when its own replica has applied them. It submits their reads to
- * its own request handler.
+ * its own request handler, and also the decisions that any node sends to the shard's leader.
  *
  * It handles each request at most once, so that a record that it has refused can never appear in the log later.
  */
@@ -13,7 +13,7 @@ import { commandIdText, type Operation, type OutcomeValue, readRecordId, type Re
 import { ReplyRoom } from "../replica/forwarded-results.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { RememberedListener, RememberedRecords } from "../replica/remembered-records.ts";
-import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
+import { type Caller, type HandlerRequest, type ReplicaHandler, ReturnedError } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
 import type { ShardLink } from "../snapshot/settings.ts";
 import {
@@ -124,6 +124,9 @@ export class ForwardingService implements RememberedListener {
         // This replica may not have the slots of a merge yet.
         if (asked.epoch > this.#handler.machine.epoch) return this.#refuse(asker, notServing(), true);
         return this.#read(asker, asked);
+      case "decision":
+        if (asked.epoch !== this.#handler.machine.epoch) return this.#refuse(asker, new ReturnedError());
+        return this.#decide(asker, asked);
       case "waiting":
         return this.#await(asker, asked.commandIds.map(commandIdText), remembered);
       case "search":
@@ -234,6 +237,16 @@ export class ForwardingService implements RememberedListener {
     );
     if (room.isUsed && !wasUsed) this.#options.clock.setTimer(readRoomMs, () => (this.#readRoom = undefined));
     return sent;
+  }
+
+  // Decisions
+
+  #decide(asker: Asker, { user, decision }: Extract<ForwardedRequest, { readonly type: "decision" }>): void {
+    const answer = (outcome: OutcomeValue | QuipuError): void => this.#answer(asker, { type: "decided", outcome });
+    const caller: Caller = new GatheredOutcomes(1, ([outcome]) => answer(outcome as OutcomeValue | QuipuError));
+    caller.user = user === "" ? undefined : user;
+    caller.returned = () => answer(new ReturnedError());
+    this.#handler.submit(caller, 0, { type: "write", command: decision });
   }
 
   // Searches

@@ -37,6 +37,7 @@ import {
 import type { ClusterFailpoint } from "../common/failpoint.ts";
 import { type ReplicaLimits, sharedReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
+import type { Decision } from "../decisions/decisions.ts";
 import { Applier } from "../replica/applier.ts";
 import type { Batch } from "../replica/batch.ts";
 import { BatchQueue } from "../replica/batch-queue.ts";
@@ -81,6 +82,8 @@ export interface RemoteShardOptions {
   readonly onReplaced: () => void;
   /** Returns the clock for the timestamps of records, or undefined while this node starts. */
   readonly logClock: () => StampClock | undefined;
+  /** Returns the cluster's feature level, as far as this node supports it. */
+  readonly featureLevel?: () => number;
   readonly limits?: Pick<ReplicaLimits, "recordBytesTarget" | "commandBytesMax" | "shortRecordBytesMax"> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
@@ -93,6 +96,9 @@ const searchMsMax = 60_000;
 const searchRetryMsMax = 5_000;
 /** The pause before the remote shard tries again to get its identity and a clock. */
 const beginRetryMs = 50;
+
+/** The decisions that may be on their way to the leader. It is well below the window of `forwardedCalls`. */
+const decidingMax = 1_024;
 
 /** The encoded results of a record, or `lost` if it was applied but no replica remembers the outcomes. */
 type Results = Uint8Array | "lost";
@@ -121,6 +127,7 @@ export class RemoteShard implements ShardHandler {
   #seen = 0;
   /** Returns the applied position of the node's own replica, while that replica finishes its last requests. */
   #seenHere: () => number = () => 0;
+  #deciding = 0;
   #hasAskedIdentity = false;
   #lastClock: StampClock = { nowMs: () => 0, clockMs: () => 0, isClockHeard: false };
   #isStopped = false;
@@ -129,7 +136,7 @@ export class RemoteShard implements ShardHandler {
     this.#options = options;
     const { shard, link, clock, random, replicas, writeTimes } = options;
     const limits: ReplicaLimits = { ...sharedReplicaLimits, ...options.limits };
-    const state = new RemoteState(clock);
+    const state = new RemoteState(clock, options.featureLevel);
     this.#state = state;
     this.#link = new ServiceLink({ shard, link, clock, random, replicas, onReport: (report) => state.heard(report) });
     this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock);
@@ -280,6 +287,28 @@ export class RemoteShard implements ShardHandler {
       }
     } while (clock.monotonicMs() < untilMs);
     throw new QuipuError("OVERLOADED", "the node that serves this shard did not search the shard; retry");
+  }
+
+  /**
+   * Has the shard's leader put a decision into its own record. This also serves a node that has a replica. Returns
+   * undefined if the decision should take the ordinary path. The promise never rejects.
+   */
+  decide(
+    decision: Decision,
+    user: string | undefined,
+    leader: MemberId | undefined,
+  ): Promise<OutcomeValue | QuipuError> | undefined {
+    const { gate, epoch } = this.#options;
+    if (this.#deciding >= decidingMax || gate?.refusal !== undefined || !this.hasReachableReplica) return undefined;
+    if (leader !== undefined) this.#link.prefer(leader);
+    this.#deciding += 1;
+    return this.#link
+      .ask({ type: "decision", epoch: epoch(), user: user ?? "", decision })
+      .then(
+        ({ answer }) => (answer.type === "decided" ? answer.outcome : unknown("the leader has sent a wrong answer")),
+        (error: QuipuError) => error,
+      )
+      .finally(() => (this.#deciding -= 1));
   }
 
   get #logClock(): StampClock {

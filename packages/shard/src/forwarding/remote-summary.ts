@@ -16,12 +16,14 @@ const figuresMsMax = 1_000;
 /** The state of a shard, as its forwarding service last reported it. */
 export class RemoteState {
   readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #levelOfCluster: () => number;
   #report: ShardReport | undefined;
   #heardMs = 0;
   #logTimeMs = 0;
 
-  constructor(clock: Pick<Clock, "monotonicMs">) {
+  constructor(clock: Pick<Clock, "monotonicMs">, levelOfCluster: () => number = () => firstFeatureLevel) {
     this.#clock = clock;
+    this.#levelOfCluster = levelOfCluster;
   }
 
   heard(report: ShardReport): void {
@@ -35,8 +37,9 @@ export class RemoteState {
     return this.#logTimeMs;
   }
 
+  /** The level of the next record: as on a replica, the cluster's counts before the shard has a record with it. */
   get featureLevel(): number {
-    return this.#report?.featureLevel ?? firstFeatureLevel;
+    return Math.max(this.#report?.featureLevel ?? firstFeatureLevel, this.#levelOfCluster());
   }
 
   /** True if the log has no leader, or if no service has replied yet, which means that none is reachable. */

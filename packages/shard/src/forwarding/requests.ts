@@ -8,6 +8,7 @@ import type { IndependentCalls } from "@quipu/log";
 import {
   commandIdCodec,
   type DatabaseStatistics,
+  isDecision,
   isRead,
   lsnCodec,
   type MachineStatistics,
@@ -17,6 +18,7 @@ import {
   readOutcome,
   writeOutcome,
 } from "@quipu/state";
+import type { Decision } from "../decisions/decisions.ts";
 import { searchCodec, searchResultCodec, textCodec } from "./search-codec.ts";
 
 /**
@@ -46,6 +48,11 @@ const read = codec.checked(
   operationCodec,
   (operation) => !isRead(operation) && `${operation.type} is not a read`,
 ) as unknown as Codec<ReadOperation>;
+
+const decision = codec.checked(
+  operationCodec,
+  (operation) => !isDecision(operation) && `${operation.type} is not a decision`,
+) as unknown as Codec<Decision>;
 
 /** 0 stands for undefined. */
 const after = codec.mapped(
@@ -81,6 +88,8 @@ const requestCodec = codec.union("type", {
   /** Asks for the statistics of the shard. */
   figures: [5, {}],
   search: [6, { search: searchCodec }],
+  /** A decision for a record of the service's own node. `user` is empty if there is none. */
+  decision: [7, { epoch: varint, user: textCodec, decision }],
 });
 
 export type ForwardedRequest = codec.ValueOf<typeof requestCodec>;
@@ -184,6 +193,7 @@ const answerCodec = codec.union("type", {
    * Reads were not executed.
    */
   split: [10, { lastNumber: varint }],
+  decided: [11, { outcome: outcomeOrFailure }],
 });
 
 export type ForwardedAnswer = codec.ValueOf<typeof answerCodec>;

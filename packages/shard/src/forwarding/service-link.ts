@@ -248,7 +248,7 @@ export class ServiceLink {
       }
       if (call === undefined) this.#probed(from, answer);
       else this.#answered(from, call, answer, report);
-      this.#prefer(report.leader);
+      this.prefer(report.leader);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       call?.reject(unknown("sent an unreadable reply"));
@@ -273,7 +273,7 @@ export class ServiceLink {
   }
 
   /** Prefers the service on the shard's leader, which saves each record a network hop. */
-  #prefer(leader: MemberId | undefined): void {
+  prefer(leader: MemberId | undefined): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (leader === undefined || leader === this.#service?.member) this.#wanted = undefined;
     // After an election, nodes may disagree for a while.

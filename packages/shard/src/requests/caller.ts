@@ -33,6 +33,8 @@ export interface Caller {
   user?: string | undefined;
   /** Decides which keys a listing covers for a Redis Cluster client. */
   readonly client?: CallerClient | undefined;
+  /** True if the caller never has two requests in progress, so that a decision may go to the shard's leader. */
+  readonly isSingle?: boolean | undefined;
   /** The router's state for this caller. Only the router uses it. */
   routing?: object | undefined;
   /**

@@ -12,6 +12,7 @@ export interface Answer {
 }
 
 class PromiseCaller implements Caller {
+  readonly isSingle = true;
   /** Used by the router if there are several shards. */
   routing: Caller["routing"];
   deciding: Caller["deciding"];

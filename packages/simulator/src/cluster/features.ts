@@ -183,6 +183,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "grant charged back": runs("books"),
   "hold streamed over shards": (swarm) => runs("books")(swarm) && hasShards(swarm),
   "pass admitted": runs("passes"),
+  "decision written by the leader": (swarm) => runs("passes")(swarm) && swarm.nodes > 1,
   "pass grown": runs("passes"),
   "pass canceled": runs("passes"),
   "lapsed pass reported": runs("passes"),

@@ -315,6 +315,7 @@ export class ClusterHost {
       disk: this.disks.disk,
       store: this.#store,
       activity: new CountedActivity(() => count("traffic met a resting node")),
+      count,
       fullness: () => this.fullness,
       hasMoreMemory: () => this.hasMoreMemory,
       survivesDamage: () => swarm.badBlocks > 0 || (this.isDamaged && this.#loneDisk === undefined),

@@ -17,6 +17,7 @@ import type { Coordinator, KeyEvents, ReplicaHandler, RequestHandler, RulesPort 
 import type { CounterMachine } from "@quipu/state";
 import type { Activity } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
+import type { Effect } from "../effects.ts";
 import type { ArchiveAccess } from "./archive-location.ts";
 import type { ObservedGroup } from "./checker.ts";
 import type { ClusterFailpointSet } from "./failpoint-set.ts";
@@ -96,6 +97,7 @@ export interface IncarnationOptions {
   readonly activity: Activity;
   /** Returns how full the machine is for a long time. */
   readonly fullness: () => Fullness;
+  readonly count: (effect: Effect) => void;
   readonly hasMoreMemory: () => boolean;
   /** True if a replica that stops at a damaged file waits for another's state, as in a server. Otherwise the process ends. */
   readonly survivesDamage: () => boolean;

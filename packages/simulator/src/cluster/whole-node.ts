@@ -147,6 +147,12 @@ export class WholeNode implements NodeUnderTest {
       },
       onDivergence: (report) => diverged(JSON.stringify(report)),
     });
+    const askLeader = node.askLeader.bind(node);
+    node.askLeader = (...asked) =>
+      askLeader(...asked)?.then((result) => {
+        if (!(result instanceof QuipuError)) this.#options.count("decision written by the leader");
+        return result;
+      });
     await node.start();
     const onHandler = (handler: RequestHandler): void => this.clientPort?.serve(handler);
     const opened = this.#assembly.serve({

@@ -301,6 +301,8 @@ export class Asker {
       const stopWaiting = this.#connect(host, failRest, () => {
         const handler = host.process?.clientHandler;
         const caller = new CallbackCaller(settle, sender);
+        // Half of the requests come as those over HTTP do.
+        caller.isSingle = requests.length === 1 && this.#options.scheduler.nowUs % 2 === 0;
         if (handler === undefined) failRest(new QuipuError("SHUTTING_DOWN", "it does not serve"));
         else for (const [tag, request] of requests.entries()) handler.submit(caller, tag, request);
       });
@@ -341,6 +343,7 @@ function shortagesOf(answer: Answer): number {
 export class CallbackCaller implements Caller {
   readonly #settle: (answer: Answer, tag: number) => void;
   readonly user: string | undefined;
+  isSingle = false;
 
   constructor(settle: (answer: Answer, tag: number) => void, sender: string | undefined) {
     this.user = sender;

@@ -103,7 +103,7 @@ function* takeTicket(wanted: Omit<TakeTicket, "type" | "ticket" | "untilMs">, no
   }
 }
 
-const verdictOf = (decision: OutcomeValue): Verdict => stringOfBytes(bytesOf(itemsOf(decision)[0])) as Verdict;
+export const verdictOf = (decision: OutcomeValue): Verdict => stringOfBytes(bytesOf(itemsOf(decision)[0])) as Verdict;
 
 /** Joins the customer's decision, the verdicts of the shared limits, and what they have left afterwards. */
 function joined(own: OutcomeValue, judged: OutcomeValue | undefined, followed: OutcomeValue | undefined): OutcomeValue {
