@@ -29,6 +29,7 @@ import { benchmarkHttp, benchmarkHttpNodes } from "./bench/groups/http.ts";
 import { benchmarkImport } from "./bench/groups/import.ts";
 import { benchmarkScripts, benchmarkSortedSets } from "./bench/groups/lua-scripts.ts";
 import { benchmarkInterfaces } from "./bench/groups/interfaces.ts";
+import { benchmarkContendedLeases, benchmarkLeases } from "./bench/groups/leases.ts";
 import { benchmarkMiddleware } from "./bench/groups/middleware.ts";
 import { benchmarkPython } from "./bench/groups/python.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
@@ -113,6 +114,8 @@ const groups = {
   plans: [benchmarkPlans, "decisions under five limits vs. Lua in Redis and a function in PostgreSQL"],
   "plans-shared": [benchmarkSharedLimit, "decisions with a limit that all customers share vs. without"],
   "plans-large": [benchmarkLargePlans, "changing a plan of a million customers, and the memory of each"],
+  leases: [benchmarkLeases, "local decisions vs. rate-limiter-flexible on Redis, and vs. without leases"],
+  "leases-contended": [benchmarkContendedLeases, "eight clients with leases on one limit, also with faults"],
   python: [benchmarkPython, "the Python client, blocking and with asyncio, vs. redis-py on Redis"],
   middleware: [benchmarkMiddleware, "Express with five limits vs. rate-limiter-flexible on Redis (needs wrk)"],
   interfaces: [benchmarkInterfaces, "each HTTP route, the command line, open() and Python, at ten times the size"],

@@ -6,7 +6,8 @@
  * twelve shards, with the same faults, while audits read all accounts; `--commit-protocol 3pc` uses three-phase commit.
  * `-- --sale` sells 500 seats to ten thousand buyers who hold them first, with the same faults.
  * `-- --plans` streams answers to 1,000 customers while workers and a node are killed and plans change, and checks the
- * invoices. `-- --budgets` does without plans: holds and grants of 3,000 customers, over the end of a period. `-- --grow` lets a
+ * invoices. `-- --leases` lets four clients share one limit, with and without leases, while clients and a node fail.
+ * `-- --budgets` does without plans: holds and grants of 3,000 customers, over the end of a period. `-- --grow` lets a
  * cluster grow from one process to five and shrink to three, while the load rises and falls. `-- --disaster` kills a
  * cluster that archives its changes, deletes its disks, and restores it from the archive. `-- --paused-owner` shows how
  * a paused owner of a lock writes too late, and how a fence prevents it. `-- --datastore [URL]` lets a cluster in
@@ -22,6 +23,7 @@ import { type DatastoreResult, datastoreProblem, runDatastore } from "@quipu/exa
 import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
 import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
 import { describeGrowEvent, type GrowResult, runGrow } from "@quipu/examples/grow";
+import { Arena, type ContestResult, faultsOf } from "@quipu/examples/leases/run";
 import { type PausedOwnerResult, runPausedOwner } from "@quipu/examples/paused-owner";
 import { runPlans } from "@quipu/examples/plans/run";
 import { runSale, type SaleResult } from "@quipu/examples/sale";
@@ -36,6 +38,7 @@ const defaultBuyers = 10_000;
 const saleSeats = 500;
 const saleShards = 5;
 const plans = { customers: 1_000, shards: 3 };
+const leases = { clients: 4, perSecond: 1_000, seconds: 14, limit: 32_000, rate: 1_000_000, faults: "all" } as const;
 const budgets = { customers: 3_000, shards: 3 };
 const disaster = { articles: 200, shards: 4, saleMs: 20_000 };
 /** Shows the counters that differ, if there are any. */
@@ -43,12 +46,12 @@ const differencesShownMax = 10;
 
 function usage(problem: string): never {
   console.error(
-    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --plans [--seed N]\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --datastore [postgres://USER@HOST/DATABASE] [--seed N]\n             -- --paused-owner`,
+    `${problem}\nnpm run demo -- [--tour] [--input FILE] [--hits N] [--seed N]\n             -- --bank [--commit-protocol 2pc|3pc] [--transfers N] [--seed N]\n             -- --sale [--buyers N] [--seed N]\n             -- --plans [--seed N]\n             -- --leases\n             -- --budgets [--seed N]\n             -- --grow [--seed N]\n             -- --disaster [--seed N]\n             -- --datastore [postgres://USER@HOST/DATABASE] [--seed N]\n             -- --paused-owner`,
   );
   process.exit(2);
 }
 
-const kinds = ["bank", "sale", "plans", "budgets", "grow", "disaster", "datastore", "paused-owner"] as const;
+const kinds = ["bank", "sale", "plans", "leases", "budgets", "grow", "disaster", "datastore", "paused-owner"] as const;
 type Kind = (typeof kinds)[number];
 
 interface Arguments {
@@ -79,6 +82,7 @@ function readArguments(): Arguments {
         sale: { type: "boolean", default: false },
         buyers: { type: "string" },
         plans: { type: "boolean", default: false },
+        leases: { type: "boolean", default: false },
         budgets: { type: "boolean", default: false },
         grow: { type: "boolean", default: false },
         disaster: { type: "boolean", default: false },
@@ -297,6 +301,43 @@ async function showPlans(): Promise<boolean> {
   return faults.length === 0;
 }
 
+async function showLeases(): Promise<boolean> {
+  const { clients, perSecond, limit } = leases;
+  console.log(`${clients} clients ask ${formatCount(perSecond)} times a second each for one customer, on three nodes`);
+  const arena = await Arena.open(resources, console.log);
+  const results: ContestResult[] = [];
+  const faults: string[] = [];
+  for (const isLocal of [true, false]) {
+    console.log(`\n${isLocal ? "with" : "without"} leases`);
+    const contest = { ...leases, isLocal, prefix: isLocal ? "local:" : "remote:" };
+    const result = await arena.run(contest);
+    results.push(result);
+    faults.push(...faultsOf(contest, result));
+  }
+  await arena.close();
+  const line = (name: string, of: (result: ContestResult) => number): string[] => [
+    name,
+    ...results.map((each) => formatCount(Math.round(of(each)))),
+  ];
+  const rows = [
+    line("limit", () => limit),
+    line("admitted", ({ admitted }) => admitted),
+    line("billed", ({ billed }) => billed),
+    line("unconfirmed", ({ unconfirmed }) => unconfirmed),
+    line("log records", ({ records }) => records),
+    line("decisions that waited, %", ({ waited }) => 100 * waited),
+    line("median latency, µs", ({ medianUs }) => medianUs),
+    line("p99 latency, µs", ({ p99Us }) => p99Us),
+  ];
+  console.log(`\n${formatTable(["", { right: "with leases" }, { right: "without" }], rows)}\n`);
+  console.log(
+    faults.length === 0
+      ? "the limit has held, and all that was admitted is billed or unconfirmed"
+      : `DIFFERENT: ${faults.join("; ")}`,
+  );
+  return faults.length === 0;
+}
+
 async function showBudgets(): Promise<boolean> {
   const customers = formatCount(budgets.customers);
   console.log(
@@ -374,6 +415,7 @@ const shows: Readonly<Record<Kind | "counting", () => Promise<boolean>>> = {
   bank: showBank,
   sale: showSale,
   plans: showPlans,
+  leases: showLeases,
   budgets: showBudgets,
   grow: showGrow,
   disaster: showDisaster,

@@ -28,6 +28,7 @@ const others = [
   "fetch.md",
   "files.md",
   "history.md",
+  "leases.md",
   "middleware.md",
   "plans.md",
   "proxies.md",

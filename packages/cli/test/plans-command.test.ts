@@ -66,11 +66,13 @@ applied
   expect(await run("customer", "=acme", "--per", "key:k")).toMatch(
     /^plan: pro\n[^]*yearly +1,500 +0 +\d{4}-01-01[^]*would have refused 1\n$/,
   );
-  expect(await run("usage", "--top", "3")).toMatch(/\n=acme +yearly +\d{4}-01-01 +\d{4}-01-01 +2,000 +0 +0 +open\n$/);
+  expect(await run("usage", "--top", "3")).toMatch(
+    /\n=acme +yearly +\d{4}-01-01 +\d{4}-01-01 +2,000 +0 +0 +0 +open\n$/,
+  );
   expect(await run("refused")).toMatch(/\ntrial +=acme +1\n$/);
   const csv = path.join(root, "usage.csv");
   await run("usage", "--csv", csv);
-  expect(readFileSync(csv, "utf8")).toMatch(/^customer,.*\n"'=acme",yearly,.*,2000,0,0,open\n,,,,,,,end\n$/);
+  expect(readFileSync(csv, "utf8")).toMatch(/^customer,.*\n"'=acme",yearly,.*,2000,0,0,0,open\n,,,,,,,,end\n$/);
   await apply(`${file}\nshared:\n  gpus: { concurrent: 4 }`);
   expect(await run("customer", ":shared")).toMatch(/^shared by all customers\n[^]*gpus +4 +4/);
   await expect(run("set", "..", "pro")).rejects.toThrow("cannot be sent over HTTP");

@@ -9,6 +9,7 @@ import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { respPassPorts } from "./pass-ports.ts";
+import { Leasing } from "./leases/leasing.ts";
 import { PassKeeper } from "./passes/keeper.ts";
 import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
@@ -59,6 +60,7 @@ export class Client extends BaseClient {
   readonly #locks = new Set<Lock>();
   readonly #lanes: Lanes;
   readonly #passes: PassKeeper;
+  readonly #leasing: Leasing;
   /** Makes connect() fail at once. Called if further attempts cannot help. */
   #giveUp: (error: QuipuError) => void = () => undefined;
   #lastLoss: QuipuError | undefined = undefined;
@@ -81,12 +83,14 @@ export class Client extends BaseClient {
     });
     const lanes = new Lanes(options, pool);
     const passes = new PassKeeper(respPassPorts(lanes));
+    const leasing = new Leasing(passes, lanes.clock, options.ports.failpoint);
     const slow = new SlowRequests(options.ports.clock, pool, searchesMax);
-    super(lanes, passes, slow);
+    super(lanes, leasing, slow);
     this.#options = options;
     this.#pool = pool;
     this.#lanes = lanes;
     this.#passes = passes;
+    this.#leasing = leasing;
     this.#slow = slow;
     this.#lockWaits = new SlowRequests(options.ports.clock, pool, lockWaitsMax);
     this.#watches = new SlowRequests(options.ports.clock, pool, watchesMax);
@@ -96,6 +100,7 @@ export class Client extends BaseClient {
 
   /** @internal Sends the usage that passes have not reported yet. A test's clock calls it before it moves. */
   reportPasses(): void {
+    this.#leasing.giveBack();
     this.#passes.tick(true);
   }
 
@@ -158,6 +163,7 @@ export class Client extends BaseClient {
     checkLimit(options);
     const { unfinished } = this.#lanes;
     const isConnected = this.#pool.links.some(({ connection }) => connection !== undefined);
+    this.#leasing.close();
     const draining = unfinished.drain(options, isConnected, this.#passes.finishAll());
     if (draining !== undefined) await draining;
     this.#passes.stop();

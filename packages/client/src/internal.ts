@@ -10,3 +10,4 @@ export { entriesOf } from "./passes/input.ts";
 export { PassKeeper } from "./passes/keeper.ts";
 export { describePass } from "./passes/unbooked.ts";
 export { isOutage } from "./reply-errors.ts";
+export { leaseMs } from "./leases/lessee.ts";

@@ -2,7 +2,7 @@
 import { hasCode, type QuipuError, resultFields, type Verdict } from "@quipu/core";
 import { encodeUtf8, type ReplyValue, type RespWriter } from "@quipu/protocol/resp";
 import { invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
-import type { Admission, Decision, LimitState, Pairs, Report } from "./passes/decision.ts";
+import type { Admission, Decision, LeasedLimit, LimitState, Pairs, Report } from "./passes/decision.ts";
 import { isOutage } from "./reply-errors.ts";
 import { withJson } from "./results.ts";
 
@@ -34,6 +34,13 @@ class RespDecision implements Decision {
 
   get limits(): readonly LimitState[] {
     return (this.#limits ??= this.#items.slice(firstRowAt).map((row) => withJson(limitStateOf(row))));
+  }
+
+  get leasedLimits(): readonly LeasedLimit[] {
+    return this.#items.slice(firstRowAt).map((row) => {
+      const [meter, kind] = itemsOf(row).slice(resultFields.decidedLimit.length);
+      return { ...limitStateOf(row), meter: textOf(meter) ?? "", kind: textOf(kind) ?? "" };
+    });
   }
 }
 
@@ -90,8 +97,8 @@ export function isPassOutage(error: QuipuError): boolean {
   return isOutage(error) || hasCode(error, "ABORTED", "NOT_READY");
 }
 
-export function admissionWords({ use, estimate, per }: Admission, hasTime: boolean): number {
-  return (hasTime ? 8 : 6) + wordsOf(use) + wordsOf(estimate) + wordsOf(per);
+export function admissionWords({ use, estimate, per, kind }: Admission, hasTime: boolean): number {
+  return (hasTime ? 8 : 6) + Number(kind === "LEASE") + wordsOf(use) + wordsOf(estimate) + wordsOf(per);
 }
 
 /** Writes Q.ADMIT for the customer `key`. `atMs` stands for the time in the admission; undefined sends none. */
@@ -102,6 +109,7 @@ export function writeAdmission(out: RespWriter, key: string, admission: Admissio
   out.bulkText(key);
   out.bulkText("ID");
   out.bulkText(id);
+  if (admission.kind === "LEASE") out.bulkText("LEASE");
   if (atMs !== undefined) writeNumber(out, "AT", atMs);
   writeNumber(out, "FOR", forMs);
   writePairs(out, "USE", use);
@@ -109,8 +117,8 @@ export function writeAdmission(out: RespWriter, key: string, admission: Admissio
   writePairs(out, "PER", per);
 }
 
-export function reportWords({ admission: { use, per }, ending, isLate, totals, estimate }: Report): number {
-  const lateWords = !isLate ? 0 : ending === "CANCEL" ? 2 : 2 + wordsOf(use) + wordsOf(per);
+export function reportWords({ admission: { use, per, kind }, ending, isLate, totals, estimate }: Report): number {
+  const lateWords = !isLate ? 0 : ending === "CANCEL" ? 2 : 2 + wordsOf(use) + wordsOf(per) + Number(kind === "LOCAL");
   return (ending === undefined ? 5 : 4) + wordsOf(totals) + wordsOf(estimate) + lateWords;
 }
 
@@ -127,6 +135,7 @@ export function writeReport(out: RespWriter, key: string, report: Report, atMs: 
   writePairs(out, "ESTIMATE", estimate);
   if (isLate) writeNumber(out, "AT", atMs);
   if (!isLate || ending === "CANCEL") return;
+  if (admission.kind === "LOCAL") out.bulkText("LOCAL");
   writePairs(out, "USE", admission.use);
   writePairs(out, "PER", admission.per);
 }

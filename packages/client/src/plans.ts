@@ -104,7 +104,10 @@ const usageCommand: Operation = readOnly("Q.USAGE", (reply) => {
 });
 
 function usageRowOf(reply: ReplyValue): UsageRow {
-  const { customer, limit, startMs, endMs, included, paid, debt, isFinal } = namedResult("usage", itemsOf(reply));
+  const { customer, limit, startMs, endMs, included, paid, debt, unconfirmed, isFinal } = namedResult(
+    "usage",
+    itemsOf(reply),
+  );
   return withJson({
     customer: textOf(customer) ?? "",
     limit: textOf(limit) ?? "",
@@ -113,6 +116,7 @@ function usageRowOf(reply: ReplyValue): UsageRow {
     included: readInteger(included) ?? 0n,
     paid: readInteger(paid) ?? 0n,
     debt: readInteger(debt) ?? 0n,
+    unconfirmed: readInteger(unconfirmed) ?? 0n,
     isFinal: isFinal === 1,
   });
 }

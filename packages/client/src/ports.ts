@@ -37,4 +37,6 @@ export interface ClientPorts {
   readonly random: Random;
   /** Returns a UUID for a hold, or for its settlement. Default: a random one. */
   readonly uniqueId?: () => string;
+  /** A deliberate bug, which only the simulator switches on. */
+  readonly failpoint?: "client-stops-late" | undefined;
 }

@@ -38,16 +38,19 @@ export interface UsageRow {
   readonly paid: bigint;
   /** The usage that fit neither. */
   readonly debt: bigint;
+  /** What lapsed leases may have spent. It counts against the allowance, but is none of the above. */
+  readonly unconfirmed: bigint;
   /** True if the period has ended and no pass can add to it, so that the row never changes. */
   readonly isFinal: boolean;
 }
 
-export const usageCsvHeader = "customer,limit,start,end,included,paid,debt,state\n";
+export const usageCsvHeader = "customer,limit,start,end,included,paid,debt,unconfirmed,state\n";
 
 /** The last row. A file without it was cut off. */
-export const usageCsvEnd = ",,,,,,,end\n";
+export const usageCsvEnd = ",,,,,,,,end\n";
 
-export function usageCsvRow({ customer, limit, startMs, endMs, included, paid, debt, isFinal }: UsageRow): string {
+export function usageCsvRow(row: UsageRow): string {
+  const { customer, limit, startMs, endMs, included, paid, debt, unconfirmed, isFinal } = row;
   const period = `${csvTime(startMs)},${csvTime(endMs)}`;
-  return `${csvText(customer)},${limit},${period},${included},${paid},${debt},${isFinal ? "final" : "open"}\n`;
+  return `${csvText(customer)},${limit},${period},${included},${paid},${debt},${unconfirmed},${isFinal ? "final" : "open"}\n`;
 }

@@ -27,9 +27,9 @@ export const resultFields = {
   listedWindow: ["startMs", "endMs", "used", "limit", "state", "holds"],
   /** One item of a scan for usage. `key` is that of the allowance's included part, and `periods` an array of `periodUsage`. */
   allowanceUsage: ["key", "limit", "periods"],
-  periodUsage: ["startMs", "endMs", "included", "paid", "debt", "isFinal"],
+  periodUsage: ["startMs", "endMs", "included", "paid", "debt", "unconfirmed", "isFinal"],
   /** One row of Q.USAGE. `isFinal` is 0 or 1. */
-  usage: ["customer", "limit", "startMs", "endMs", "included", "paid", "debt", "isFinal"],
+  usage: ["customer", "limit", "startMs", "endMs", "included", "paid", "debt", "unconfirmed", "isFinal"],
   /** One row of Q.PLANS REFUSED. */
   wouldHaveRefused: ["customer", "limit", "count"],
   /** Q.PERIOD and Q.NEWPERIOD: the customer's current window. `isNew` is 0 if nothing has changed. */

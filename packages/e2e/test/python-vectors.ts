@@ -37,7 +37,7 @@ const decision = fc.record({
 const starts = Array.from("a=+-@'\",; \t\r\n\0\u007f\u0085\u009f\u00a0\u180e\u200b\u2028\u3000\ufeff＝＋－＠ä");
 const time = fc.oneof(fc.constant(1_800_000_000_000), fc.integer({ min: 0, max: 4e12 }));
 const customer = fc.string({ unit: fc.constantFrom(...starts), minLength: 1, maxLength: 3 });
-const usage = fc.tuple(customer, time, time, amount, amount, amount, fc.boolean());
+const usage = fc.tuple(customer, time, time, amount, amount, amount, amount, fc.boolean());
 
 /** Returns JSON, in which each input is written as the server's reply. */
 export function pythonVectors(seed: number): string {
@@ -46,11 +46,18 @@ export function pythonVectors(seed: number): string {
       const reply = [each.verdict, "pro", 0, each.retryAfterMs, ...each.limits.map((limit) => Object.values(limit))];
       return [reply, decisionStatus(each.verdict), decisionHeaders(each), decisionProblem(each) ?? null];
     }),
-    usage: fc.sample(usage, { seed, numRuns }).map(([name, startMs, endMs, included, paid, debt, isFinal]) => {
-      const amounts = { included: BigInt(included), paid: BigInt(paid), debt: BigInt(debt) };
-      const line = usageCsvRow({ customer: name, limit: "monthly", startMs, endMs, ...amounts, isFinal });
-      return [[name, "monthly", startMs, endMs, included, paid, debt, isFinal], line];
-    }),
+    usage: fc
+      .sample(usage, { seed, numRuns })
+      .map(([name, startMs, endMs, included, paid, debt, unconfirmed, isFinal]) => {
+        const amounts = {
+          included: BigInt(included),
+          paid: BigInt(paid),
+          debt: BigInt(debt),
+          unconfirmed: BigInt(unconfirmed),
+        };
+        const line = usageCsvRow({ customer: name, limit: "monthly", startMs, endMs, ...amounts, isFinal });
+        return [[name, "monthly", startMs, endMs, included, paid, debt, unconfirmed, isFinal], line];
+      }),
     frame: [usageCsvHeader, usageCsvEnd],
   });
 }

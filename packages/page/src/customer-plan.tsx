@@ -29,7 +29,7 @@ const planOf = ({ file, state }: Membership): PlanDefinition => named(file.plans
 export function isShownInPlan(membership: Membership, key: string): boolean {
   const { file, customer } = membership;
   const names = Object.keys(planOf(membership)).flatMap((name) =>
-    ["", ".paid", ".debt", ".refused"].map((part) => name + part),
+    ["", ".paid", ".debt", ".unconfirmed", ".refused"].map((part) => name + part),
   );
   return names.some((name) => key.startsWith(limitKey(file.prefix, name, customer)));
 }
@@ -173,7 +173,7 @@ function PeriodUsage({
   const { file, customer } = membership;
   const allowances = rows.filter(({ name }) => named(planOf(membership), name)?.included !== undefined);
   if (allowances.length === 0) return null;
-  const numbers = ["Included", "Paid", "Debt", "Credit to spend"].map((number) => ({ number }));
+  const numbers = ["Included", "Paid", "Debt", "Unconfirmed", "Credit to spend"].map((number) => ({ number }));
   return (
     <Section title="This period" isWide note="without the estimates of open passes">
       <Table class="stacked" columns={["Allowance", ...numbers]}>
@@ -193,6 +193,7 @@ function PeriodUsage({
               <Amount name="included" text={part("")} />
               <Amount name="paid" text={part(".paid")} />
               <Amount name="debt" text={part(".debt")} />
+              <Amount name="unconfirmed" text={part(".unconfirmed")} />
               <Amount name="credit to spend" text={credit} />
             </tr>
           );

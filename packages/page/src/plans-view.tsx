@@ -106,7 +106,7 @@ function TopCustomers({ database, file }: FileProps): JSX.Element {
   const path = plansPath(database, file.prefix, "/usage", "&top=10");
   const reading = useRead("", () => ask<{ readonly rows: readonly UsageRow[] }>("GET", path));
   const rows = reading.found?.rows;
-  const numbers = ["Included", "Paid", "Debt"].map((number) => ({ number }));
+  const numbers = ["Included", "Paid", "Debt", "Unconfirmed"].map((number) => ({ number }));
   const note = <>in their current periods, {readingNote("the top customers", reading)}</>;
   return (
     <Section title={`Top customers of ${file.prefix}`} isWide note={note}>
@@ -114,13 +114,14 @@ function TopCustomers({ database, file }: FileProps): JSX.Element {
       {rows?.length === 0 && <p class="note">None.</p>}
       {rows !== undefined && rows.length > 0 && (
         <Table class="stacked" columns={["Customer", "Allowance", ...numbers]}>
-          {rows.map(({ customer, limit, included, paid, debt }) => (
+          {rows.map(({ customer, limit, included, paid, debt, unconfirmed }) => (
             <tr key={`${limit} ${customer}`}>
               <CustomerHeading {...{ database, file, customer }} />
               <td>{limit}</td>
               <Amount name="included" text={included} />
               <Amount name="paid" text={paid} />
               <Amount name="debt" text={debt} />
+              <Amount name="unconfirmed" text={unconfirmed} />
             </tr>
           ))}
         </Table>

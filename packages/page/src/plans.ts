@@ -41,7 +41,9 @@ export interface Refusal extends Readonly<Record<"firstAtMs" | "lastAtMs" | "cou
   readonly per: Readonly<Record<string, string>>;
 }
 
-export interface UsageRow extends Readonly<Record<"customer" | "limit" | "included" | "paid" | "debt", string>> {}
+export interface UsageRow extends Readonly<
+  Record<"customer" | "limit" | "included" | "paid" | "debt" | "unconfirmed", string>
+> {}
 
 /** Stands for the customer in the keys of shared limits. */
 export const sharedCustomer = ":shared";

@@ -71,10 +71,10 @@ test("a request is admitted, reports, is denied growth and finishes; the invoice
       .sort(),
   ).toEqual([
     "",
-    `"'=1+""a/",monthly,7,0,0,open`,
-    '"acme",monthly,1000,0,100,open',
-    ",,,,,,,end",
-    "customer,limit,start,end,included,paid,debt,state",
+    `"'=1+""a/",monthly,7,0,0,0,open`,
+    '"acme",monthly,1000,0,100,0,open',
+    ",,,,,,,,end",
+    "customer,limit,start,end,included,paid,debt,unconfirmed,state",
   ]);
   expect((await send("GET", "/usage.csv?period=soon")).status).toBe(400);
   expect((await send("GET", "/would-refuse")).body.rows).toEqual([{ customer: "acme", limit: "trial", count: "1" }]);

@@ -211,6 +211,7 @@ test("the offsets of a zone are renewed, and the same file keeps them", async ()
     [8, 9],
     [8, 9],
     [8, 9],
+    [8, 9],
   ]);
 });
 

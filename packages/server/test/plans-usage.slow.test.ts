@@ -11,6 +11,7 @@ type Row = [
   included: number,
   paid: number,
   debt: number,
+  unconfirmed: number,
   isFinal: number,
 ];
 
@@ -35,13 +36,13 @@ test("a period is final once its passes have ended, and then has all their usage
   await run("Q.PLAN api:{acme} pro");
   await run("Q.GRANT api:credit:{acme} payment 300");
   await run("Q.ADMIT api:{acme} USE tokens 900");
-  expect(await rowsOf(server, "")).toEqual([["acme", "monthly", january, february, 900, 0, 0, 0]]);
+  expect(await rowsOf(server, "")).toEqual([["acme", "monthly", january, february, 900, 0, 0, 0, 0]]);
   await jumpTo("2027-01-31T23:50Z");
   await run("Q.ADMIT api:{acme} ID job FOR 3600000 ESTIMATE tokens 50");
   await jumpTo("2027-02-01T00:10Z");
-  expect(await rowsOf(server, "PERIOD 2027-01")).toEqual([["acme", "monthly", january, february, 900, 0, 0, 0]]);
+  expect(await rowsOf(server, "PERIOD 2027-01")).toEqual([["acme", "monthly", january, february, 900, 0, 0, 0, 0]]);
   await run("Q.REPORT api:{acme} job FINISH TOTAL tokens 450");
-  const final = [["acme", "monthly", january, february, 1000, 300, 50, 1]];
+  const final = [["acme", "monthly", january, february, 1000, 300, 50, 0, 1]];
   expect(await rowsOf(server, "PERIOD 2027-01")).toEqual(final);
   expect(await rowsOf(server, "AFTER 2027-01-01 UNTIL 2027-02-01 CUSTOMER acme LIMIT monthly")).toEqual(final);
   expect([
@@ -91,7 +92,7 @@ test("a customer's values of an attribute are summed in one row, also if its slo
       .flat()
       .find(([customer]) => customer === "big")
       ?.slice(4),
-  ).toEqual([2400, 1200, 0, 0]);
+  ).toEqual([2400, 1200, 0, 0, 0]);
   expect((await rowsOf(server, "TOP 3")).map(([customer]) => customer)).toEqual(["big", "c0", "c1"]);
 });
 
@@ -109,8 +110,8 @@ test("the ranking sums a customer's periods, for each allowance", async () => {
   }
   await server.jumpTo("2027-02-25");
   expect(await rowsOf(server, "PERIOD 2027-01 TOP 1")).toEqual([
-    ["once", "calls", january, february, 5, 0, 0, 1],
-    ["twice", "daily", Date.parse("2027-01-11"), Date.parse("2027-01-13"), 80, 0, 0, 1],
+    ["once", "calls", january, february, 5, 0, 0, 0, 1],
+    ["twice", "daily", Date.parse("2027-01-11"), Date.parse("2027-01-13"), 80, 0, 0, 0, 1],
   ]);
   // The daily periods of January are gone by now, and the invoice must not look complete without them.
   await server.jumpTo("2027-04-01");
@@ -157,7 +158,7 @@ test.each([
 
 test("a customer's name stays text in a spreadsheet", () => {
   const row = { customer: '=HYPERLINK("x")', limit: "monthly", startMs: january, endMs: february, isFinal: true };
-  expect(usageCsvRow({ ...row, included: 1n, paid: 2n, debt: 3n })).toBe(
-    `"'=HYPERLINK(""x"")",monthly,2027-01-01T00:00:00.000Z,2027-02-01T00:00:00.000Z,1,2,3,final\n`,
+  expect(usageCsvRow({ ...row, included: 1n, paid: 2n, debt: 3n, unconfirmed: 4n })).toBe(
+    `"'=HYPERLINK(""x"")",monthly,2027-01-01T00:00:00.000Z,2027-02-01T00:00:00.000Z,1,2,3,4,final\n`,
   );
 });

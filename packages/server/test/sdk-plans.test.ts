@@ -69,7 +69,7 @@ test("usage goes to the allowance and then to credit, and the invoice is final a
   const row = { customer: "acme", limit: "monthly", included: 10_000n, paid: 2_000n, debt: 0n, isFinal: true };
   expect(await api.usage({ period: "2027-01" })).toMatchObject([row]);
   expect(await api.usage({ period: "2027-01", top: 1 })).toMatchObject([row]);
-  expect(await api.usageCsv({ period: "2027-01" })).toMatch(/\n"acme",monthly,.*,10000,2000,0,final\n,+end\n$/);
+  expect(await api.usageCsv({ period: "2027-01" })).toMatch(/\n"acme",monthly,.*,10000,2000,0,0,final\n,+end\n$/);
 });
 
 /** Streams until the pass aborts, and gives the server time to answer between chunks. */

@@ -122,7 +122,7 @@ test("a full list forgets the oldest unused limits with their rules, but no allo
     "r1-1=35",
     "r4-31=161",
   ]);
-  expect(rules).toHaveLength(1 + 4 + planLimits.limitsMax - 1);
+  expect(rules).toHaveLength(1 + 5 + planLimits.limitsMax - 1);
 });
 
 test.each([
@@ -146,7 +146,7 @@ test("plans do not overwrite or nest in what is there", () => {
   const rule = (name: string, properties: object): Rule => ({ database: 0, prefix: Buffer.from(name), ...properties });
   expect(() => apply(one(quota), [rule("api:x:", { maximum: 5 })])).toThrow("plans.pro.x: the rule of api:x: sets MAX");
   expect(() => apply(one(quota), [rule("api:x:{a}", { minimum: 0 })])).toThrow("the rule of api:x:{a} sets MIN");
-  expect(apply(one(paying), [rule("api:credit:", { minimum: 0 })])).toHaveLength(5);
+  expect(apply(one(paying), [rule("api:credit:", { minimum: 0 })])).toHaveLength(6);
   for (const other of ["api", "api:v2:"])
     expect(() => apply({ prefix: other, plans: {} }, apply(one(quota)))).toThrow("prefix: api: has plans too");
 });

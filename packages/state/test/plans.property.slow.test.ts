@@ -25,6 +25,7 @@ const events: readonly string[] = [
   ...["setPlan", "setKeyRule", "setPeriod", "newPeriod", "revoke", "add", "hold", "erase"].map(
     (type) => `${type}: done`,
   ),
+  ...["lease: ALLOWED", "lease: WAIT", "lease: NEVER", "a lease is charged", "a charge is corrected"],
   ...["erase: HELD", "a node that dies between its steps", "an overdue ticket or part"],
 ];
 

@@ -81,18 +81,20 @@ class Usage:
     """The usage that credit paid for."""
     debt: int
     """The usage that fit neither."""
+    unconfirmed: int
+    """What lapsed leases may have spent. It counts against the allowance, but is none of the above."""
     is_final: bool
     """True if the period has ended and no pass can add to it, so that the row never changes."""
 
 
 def read_usage(row: list[Any]) -> Usage:
-    customer, limit, start_ms, end_ms, included, paid, debt, is_final = row[:8]
-    return Usage(customer, limit, time_of(start_ms), time_of(end_ms), included, paid, debt, bool(is_final))
+    customer, limit, start_ms, end_ms, included, paid, debt, unconfirmed, is_final = row[:9]
+    return Usage(customer, limit, time_of(start_ms), time_of(end_ms), included, paid, debt, unconfirmed, bool(is_final))
 
 
 # The lines equal those of packages/core/src/csv.ts.
-CSV_HEADER = "customer,limit,start,end,included,paid,debt,state\n"
-CSV_END = ",,,,,,,end\n"
+CSV_HEADER = "customer,limit,start,end,included,paid,debt,unconfirmed,state\n"
+CSV_END = ",,,,,,,,end\n"
 # A spreadsheet may run a cell that begins so. An apostrophe gets another, so that a program can undo the mark.
 NEEDS_MARK = re.compile(r"[\s\x00-\x1f\x7f-\x9f\ufeff=+\-@\uff1d\uff0b\uff0d\uff20']")
 
@@ -101,4 +103,4 @@ def csv_line(row: Usage) -> str:
     customer = ("'" if NEEDS_MARK.match(row.customer) else "") + row.customer.replace('"', '""')
     start, end = (each.isoformat(timespec="milliseconds").replace("+00:00", "Z") for each in (row.start, row.end))
     state = "final" if row.is_final else "open"
-    return f'"{customer}",{row.limit},{start},{end},{row.included},{row.paid},{row.debt},{state}\n'
+    return f'"{customer}",{row.limit},{start},{end},{row.included},{row.paid},{row.debt},{row.unconfirmed},{state}\n'

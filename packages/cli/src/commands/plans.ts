@@ -186,7 +186,7 @@ interface UsageOptions
 
 interface UsageReply {
   readonly rows: readonly (Readonly<
-    Record<"customer" | "limit" | "startMs" | "endMs" | "included" | "paid" | "debt", string>
+    Record<"customer" | "limit" | "startMs" | "endMs" | "included" | "paid" | "debt" | "unconfirmed", string>
   > & {
     readonly isFinal: boolean;
   })[];
@@ -242,12 +242,19 @@ function usageCommand(): Command {
 function describeUsage(rows: UsageReply["rows"]): string {
   if (rows.length === 0) return "no usage in these periods";
   return formatTable(
-    ["customer", "limit", "start", "end", { right: "included" }, { right: "paid" }, { right: "debt" }, "state"],
-    rows.map(({ customer, limit, startMs, endMs, included, paid, debt, isFinal }) => [
+    [
+      "customer",
+      "limit",
+      "start",
+      "end",
+      ...["included", "paid", "debt", "unconfirmed"].map((right) => ({ right })),
+      "state",
+    ],
+    rows.map(({ customer, limit, startMs, endMs, included, paid, debt, unconfirmed, isFinal }) => [
       customer,
       limit,
       ...[startMs, endMs].map((ms) => timeText(Number(ms))),
-      ...[included, paid, debt].map(amountText),
+      ...[included, paid, debt, unconfirmed].map(amountText),
       isFinal ? "final" : "open",
     ]),
   );

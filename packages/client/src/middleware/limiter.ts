@@ -12,7 +12,7 @@ type OfRequest<Request, Value> = (request: Request) => Value | Promise<Value>;
 /** `Request` is the framework's request, or Hono's context. */
 export interface LimiterOptions<Request> extends Pick<
   AdmitOptions,
-  "timeoutMs" | "ifUnavailable" | "forMs" | "idleMs"
+  "timeoutMs" | "ifUnavailable" | "forMs" | "idleMs" | "local"
 > {
   /** Returns the customer that your authentication has found. Without one, the request gets 401. */
   readonly customer: OfRequest<Request, RequestText>;
@@ -36,6 +36,7 @@ const limiterOptions: OptionNames<LimiterOptions<never>> = {
   ifUnavailable: true,
   forMs: true,
   idleMs: true,
+  local: true,
 };
 
 /** Has neither field for a request that is skipped. */

@@ -18,6 +18,12 @@ export interface LimitState extends ShownLimit {
   readonly refusal: "WAIT" | "PAY" | "NEVER" | null;
 }
 
+/** A limit in the answer to a request for a lease. */
+export interface LeasedLimit extends Pick<LimitState, "left" | "credit" | "resetAfterMs"> {
+  readonly meter: string;
+  readonly kind: string;
+}
+
 export interface Decision {
   readonly verdict: Verdict;
   readonly plan: string | null;
@@ -25,6 +31,8 @@ export interface Decision {
   readonly isOpen: boolean;
   readonly retryAfterMs: number | null;
   readonly limits: readonly LimitState[];
+  /** Only the answer to a request for a lease has them. */
+  readonly leasedLimits?: readonly LeasedLimit[];
   /** True if another attempt of the same request may have arrived, with another result. */
   readonly isRepeated: boolean;
 }
@@ -43,6 +51,8 @@ export interface Admission {
   readonly use: Pairs;
   readonly estimate: Pairs;
   readonly per: Pairs;
+  /** Set for a lease, and for a request that was admitted from one. */
+  readonly kind?: "LEASE" | "LOCAL" | undefined;
 }
 
 export interface Report {

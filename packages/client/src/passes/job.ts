@@ -49,7 +49,13 @@ export interface SentReport extends Report {
 }
 
 /** "LEAVE" reports the usage and leaves the pass open, for another process. */
-type Ending = "FINISH" | "CANCEL" | "LEAVE";
+export type Ending = "FINISH" | "CANCEL" | "LEAVE";
+
+/** What a pass needs of its job. */
+export type Work = Pick<
+  Job,
+  "stopReason" | "onStop" | "isEnding" | "use" | "touch" | "end" | "endUnheard" | "stop" | "sequel"
+> & { readonly admission: Admission };
 
 export class Job {
   admission: Admission;

@@ -37,6 +37,13 @@ export interface AdmitOptions {
    * Later usage is still booked. Default 600,000.
    */
   readonly idleMs?: number;
+  /**
+   * Lets the client admit the requests of its busiest customers from leases, without a round trip and never above a limit.
+   * It does not apply to a request with an `id` or an `estimate`, under a concurrency limit, or in the SDK for `fetch`.
+   */
+  readonly local?: boolean;
+  /** @internal Asks for a lease. */
+  readonly isLease?: boolean;
   /** Cancels the admission, which then rejects with CANCELED. It has no effect on the pass. */
   readonly signal?: AbortSignal;
   /** @internal That of the request which middleware is serving. Only the client for `fetch` needs it. */
@@ -54,6 +61,8 @@ const admitOptions: OptionNames<AdmitOptions> = {
   ifUnavailable: true,
   forMs: true,
   idleMs: true,
+  local: true,
+  isLease: true,
   signal: true,
   waitUntil: true,
 };
@@ -132,11 +141,10 @@ export class PassKeeper implements JobOwner {
     return new Promise((resolve, reject) => {
       if (this.#phase !== "open") throw closedError("definite");
       checkAdmitOptions(options);
-      const { id, timeoutMs = defaults.timeoutMs, signal, idleMs = defaults.idleMs } = options;
+      const { id, timeoutMs = defaults.timeoutMs, signal } = options;
       const nowMs = this.#ports.clock.monotonicMs();
       const admission = this.#admissionOf(book, customer, use, options, nowMs);
-      const lenientMs = options.ifUnavailable === "allow" ? timeoutMs : undefined;
-      const care: Care = { idleMs, lenientMs, onUnbooked: book.onUnbooked };
+      const care = careOf(book, options);
       const isUsual = timeoutMs === defaults.timeoutMs && signal === undefined;
       const settle = (result: Decision | QuipuError): void => {
         // The application may be retrying its own id at this moment, and a cancellation would end that request.
@@ -165,6 +173,7 @@ export class PassKeeper implements JobOwner {
       use: amountPairs(use, "use"),
       estimate: amountPairs(options.estimate, "estimate"),
       per: attributePairs(options.per),
+      kind: options.isLease === true ? "LEASE" : undefined,
     };
   }
 
@@ -353,6 +362,12 @@ export class PassKeeper implements JobOwner {
     return job;
   }
 
+  /** Returns a job for the further usage of a request that was admitted from a lease. */
+  localJob(book: Book, admission: Admission, options: AdmitOptions): Job {
+    const own = { ...this.renamed(admission), forMs: options.forMs ?? defaults.forMs, kind: "LOCAL" } as const;
+    return new Job(this, own, careOf(book, options), "unsent", this.#ports.clock.monotonicMs());
+  }
+
   #newId(): string {
     this.#idStart ??= `${this.#ports.uniqueId().replaceAll("-", "").slice(-idStartLength)}-`;
     return this.#idStart + (this.#ids++).toString(36);
@@ -427,6 +442,11 @@ const unavailable: Decision = {
 };
 const allowedUnchecked: Decision = { ...unavailable, verdict: "ALLOWED" };
 
+function careOf({ onUnbooked }: Book, options: AdmitOptions): Care {
+  const { timeoutMs = defaults.timeoutMs, idleMs = defaults.idleMs, ifUnavailable } = options;
+  return { idleMs, lenientMs: ifUnavailable === "allow" ? timeoutMs : undefined, onUnbooked };
+}
+
 function closedError(outcome: QuipuError["outcome"]): QuipuError {
   return new QuipuError("CONNECTION_LOST", "the client is closed", { outcome });
 }
@@ -438,8 +458,9 @@ function doubtError({ id }: Admission, cause?: QuipuError): QuipuError {
 
 export function checkAdmitOptions(options: AdmitOptions): void {
   checkOptions(options, admitOptions);
-  const { id, ifUnavailable, forMs, idleMs, timeoutMs, signal } = options;
+  const { id, ifUnavailable, forMs, idleMs, timeoutMs, signal, local } = options;
   if (id !== undefined) checkId(id);
+  if (local !== undefined && typeof local !== "boolean") throw invalid("local must be true or false");
   if (ifUnavailable !== undefined && ifUnavailable !== "refuse" && ifUnavailable !== "allow")
     throw invalid('ifUnavailable must be "refuse" or "allow"');
   if (forMs !== undefined && !(Number.isInteger(forMs) && forMs >= 1000 && forMs <= dayMs))

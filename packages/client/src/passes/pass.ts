@@ -8,9 +8,9 @@ import {
   QuipuError,
   type Verdict,
 } from "@quipu/core";
-import type { Admission, Decision, LimitState, MeterAmounts } from "./decision.ts";
+import type { Admission, Decision, LeasedLimit, LimitState, MeterAmounts, Pairs } from "./decision.ts";
 import { checkedAmount, invalid, namesOf } from "./input.ts";
-import type { Job } from "./job.ts";
+import type { Work } from "./job.ts";
 
 const done: Promise<void> = Promise.resolve();
 
@@ -26,14 +26,14 @@ export class Pass implements AsyncDisposable {
   readonly #admission: Admission;
   readonly #decision: Decision;
   /** Undefined if it is refused. */
-  readonly #job: Job | undefined;
+  readonly #job: Work | undefined;
   #signal: AbortSignal | undefined = undefined;
   #ended: Promise<void> | undefined = undefined;
   /** Set while usage may follow the end of the pass: the job that takes it, unless that one is ending too. */
-  #sequel: Job | undefined = undefined;
+  #sequel: Work | undefined = undefined;
 
   /** Use {@link Plans.admit}. */
-  constructor(admission: Admission, decision: Decision, job: Job | undefined, outage?: QuipuError) {
+  constructor(admission: Admission, decision: Decision, job: Work | undefined, outage?: QuipuError) {
     this.allowed = job !== undefined;
     this.outage = outage;
     this.#admission = admission;
@@ -164,6 +164,18 @@ export class Pass implements AsyncDisposable {
     if (!isComplete) job.stop(new QuipuError("CANCELED", "the response was cut off"));
     if (job.isEnding) return;
     this.#ended = done;
+    job.endUnheard("FINISH");
+  }
+
+  /** @internal The limits of a lease. Undefined after an outage. */
+  get leasedLimits(): readonly LeasedLimit[] | undefined {
+    return this.#decision.leasedLimits;
+  }
+
+  /** @internal Finishes a lease. */
+  finishWith(totals: Pairs): void {
+    const job = this.#job as Work;
+    for (let at = 0; at < totals.length; at += 2) job.use(totals[at] as string, totals[at + 1] as number);
     job.endUnheard("FINISH");
   }
 

@@ -34,6 +34,7 @@ const usageReply = namedObject("PlanUsage", {
       included: int64Text.describe("The usage that the allowance covered"),
       paid: int64Text.describe("The usage that credit paid for"),
       debt: int64Text.describe("The usage that neither covered"),
+      unconfirmed: int64Text.describe("What lapsed leases may have spent. It is none of the other amounts"),
       isFinal: z.boolean().describe("True if the row never changes again"),
     }),
   ),
@@ -77,10 +78,10 @@ export const planUsageRoutes: readonly Route[] = [
     async handle(call) {
       const { rows, cursor } = await readPage(call, call.query.cursor);
       return {
-        rows: rows.map(({ startMs, endMs, included, paid, debt, ...others }) => ({
+        rows: rows.map(({ startMs, endMs, included, paid, debt, unconfirmed, ...others }) => ({
           ...others,
           ...{ startMs: String(startMs), endMs: String(endMs) },
-          ...{ included: String(included), paid: String(paid), debt: String(debt) },
+          ...{ included: String(included), paid: String(paid), debt: String(debt), unconfirmed: String(unconfirmed) },
         })),
         cursor,
       };

@@ -71,7 +71,8 @@ export class DecisionCounts {
 
   /** Counts the final outcome of an operation. Errors are not decisions. */
   observe(operation: Admit | Report, outcome: OutcomeValue): void {
-    if (outcome.type !== "array") return;
+    // A lease that is refused refuses no request.
+    if (outcome.type !== "array" || (operation.type === "admit" && operation.isLease === true)) return;
     const { items } = outcome;
     const { key } = operation;
     const planName = bytesOf(items[planAt]);

@@ -198,6 +198,7 @@ function sumOf(
     included: left.included + right.included,
     paid: left.paid + right.paid,
     debt: left.debt + right.debt,
+    unconfirmed: left.unconfirmed + right.unconfirmed,
     isFinal: left.isFinal && right.isFinal,
   };
 }
@@ -207,7 +208,7 @@ class Rows {
   readonly #query: UsageQuery;
   readonly #prefixBytes: number;
   readonly #startedMs: number;
-  /** A shard lists an allowance once for each of its three parts that exists. */
+  /** A shard lists an allowance once for each of its parts that exists. */
   readonly #seen = new Set<string>();
   readonly #rows = new Map<string, { readonly slot: number; readonly owner: string; readonly row: UsageRow }>();
 
@@ -229,9 +230,14 @@ class Rows {
     if (this.#seen.size === this.#seen.add(key.toString("latin1")).size) return;
     const [slot, owner, customer] = [keySlot(key), `${name}\0${limit}`, shownName(name)];
     for (const period of itemsOf(fields.periods ?? item)) {
-      const { startMs, endMs, included, paid, debt, isFinal } = fieldsOf("periodUsage", period);
+      const { startMs, endMs, included, paid, debt, unconfirmed, isFinal } = fieldsOf("periodUsage", period);
       const times = { startMs: Number(amountOf(startMs)), endMs: Number(amountOf(endMs)) };
-      const amounts = { included: amountOf(included), paid: amountOf(paid), debt: amountOf(debt) };
+      const amounts = {
+        included: amountOf(included),
+        paid: amountOf(paid),
+        debt: amountOf(debt),
+        unconfirmed: amountOf(unconfirmed),
+      };
       // If the period ended during the reads, another value of an attribute may have got usage after its turn.
       const row = {
         customer,

@@ -19,6 +19,7 @@ const mergeSeed = 0x3e26e;
 const budgetSeed = 0xb0d6e7;
 const bookSeed = 0xb00c5;
 const passSeed = 0x9a55;
+const leaseSeed = 0x1ea5e;
 const setSeed = 0x5e75;
 const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
@@ -79,6 +80,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
         : [],
       new SeededRandom((seed ^ bookSeed) >>> 0).chance(3, 4) && others.workloads.includes("quotas") ? ["books"] : [],
       new SeededRandom((seed ^ passSeed) >>> 0).chance(1, 2) && others.workloads.length > 0 ? ["passes"] : [],
+      new SeededRandom((seed ^ leaseSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["leases"] : [],
       new SeededRandom((seed ^ setSeed) >>> 0).chance(1, 3) && others.workloads.length > 0 ? ["sets"] : [],
     ),
     tidyMs: later.chance(1, 2) && others.backsUp ? 1 : 250,

@@ -12,6 +12,8 @@ export interface ClusterFailpointSet extends ClusterFailpoints {
   readonly read?: "read-ignores-transactions";
   /** A SCAN that continues does so at the last slot. */
   readonly scan?: "scan-skips-slots";
+  /** The SDK admits from a lease that has lapsed. */
+  readonly client?: "client-stops-late";
 }
 
 /** Bugs that the simulator adds around the code that reads copies. */

@@ -281,6 +281,8 @@ const passes: CounterTraps = {
   "lost-follow-not-recovered": ["shared-limit", { ...passing, kills: 1_000 }],
 };
 
+const leasing: Trap = ["plan-limit", { ...splits, workloads: ["leases"], goes: 30 }];
+
 const users: CounterTraps = {
   "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
 };
@@ -356,6 +358,8 @@ export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
   ...casesOf(budgets, (counters) => ({ counters }), "budgets: "),
   ...casesOf(passes, (counters) => ({ counters }), "plans: "),
+  ...casesOf({ "lapsed-lease-released": leasing }, (counters) => ({ counters }), "leases: "),
+  ...casesOf({ "client-stops-late": leasing }, (client) => ({ client }), "leases: "),
   ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(sdk, (name) => ({ counters: name }), "sdk: "),
   ...loneFailpoints.map(([failpoints, check, favours]) => ({

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "budgets", "books", "passes", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "budgets", "books", "passes", "leases", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -196,6 +196,11 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "final period read": runs("passes"),
   "customer changed its plan": runs("passes"),
   "plans changed under passes": runs("passes"),
+  "admitted from a lease": runs("leases"),
+  "lease under a shared limit": runs("leases"),
+  "lease charged": runs("leases"),
+  "charge corrected": runs("leases"),
+  "limit reached with leases": runs("leases"),
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),

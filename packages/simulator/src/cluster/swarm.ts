@@ -233,6 +233,7 @@ export type WorkloadName =
   /** Needs "quotas" too. */
   | "books"
   | "passes"
+  | "leases"
   | "registers"
   | "tallies"
   | "locks"

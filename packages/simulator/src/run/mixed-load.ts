@@ -15,6 +15,7 @@ import { bookRules, BookWorkload } from "../workloads/books.ts";
 import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
 import { CollectionWorkload } from "../workloads/collections.ts";
 import { ChannelWorkload } from "../workloads/channels.ts";
+import { LeaseWorkload } from "../workloads/leases.ts";
 import { LockWorkload } from "../workloads/locks.ts";
 import { PassWorkload } from "../workloads/passes.ts";
 import { PipelineWorkload } from "../workloads/pipelines.ts";
@@ -64,6 +65,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),
   passes: (options, load) => new PassWorkload(options, load),
+  leases: (options, load) => new LeaseWorkload(options, load),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
   users: (options) => new UserWorkload(options),
@@ -125,7 +127,7 @@ export class MixedLoad implements Load {
         await workload.open?.();
         this.#open.push(workload);
         // These wait for a change of the rules. Faults often delay that until the clients have stopped.
-        if ([BookWorkload, BudgetWorkload, PassWorkload].some((late) => workload instanceof late))
+        if ([BookWorkload, BudgetWorkload, PassWorkload, LeaseWorkload].some((late) => workload instanceof late))
           await workload.step();
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);

@@ -4,7 +4,6 @@
  * `plan-accounts.ts` has the checks.
  */
 import { namedResult, QuipuError } from "@quipu/core";
-import { changeRules } from "@quipu/shard";
 import {
   type Admit,
   allWindows,
@@ -14,8 +13,6 @@ import {
   type ReadOperation,
   type Report,
   sharedTag,
-  version2Level,
-  withPlans,
 } from "@quipu/state";
 import type { LoadOptions } from "../cluster/load.ts";
 import { check } from "../failure.ts";
@@ -35,6 +32,7 @@ import {
   type Team,
   wordOf,
 } from "./plan-accounts.ts";
+import { applyPlans, canHavePlans, logTimesOf, readUntilAnswered } from "./plan-steps.ts";
 import {
   type AskCopy,
   itemsOf,
@@ -75,16 +73,12 @@ export class PassWorkload implements MixedWorkload {
     this.#load = load;
   }
 
-  get #histories(): LoadOptions["histories"] {
-    return this.#load.histories.filter(({ lastLsn, isMerged }) => lastLsn > 0 && !isMerged);
-  }
-
   get #earliestMs(): number {
-    return Math.min(...this.#histories.map(({ logTimeMs }) => logTimeMs));
+    return Math.min(...logTimesOf(this.#load));
   }
 
   get #latestMs(): number {
-    return Math.max(...this.#histories.map(({ logTimeMs }) => logTimeMs));
+    return Math.max(...logTimesOf(this.#load));
   }
 
   get #customers(): readonly Customer[] {
@@ -92,25 +86,16 @@ export class PassWorkload implements MixedWorkload {
   }
 
   async open(): Promise<void> {
-    const { asker, isOver } = this.#options;
-    while (!this.#histories.some(({ featureLevel }) => featureLevel >= version2Level)) {
-      if (isOver()) return;
-      await asker.pause(pauseUsMax);
-    }
+    if (!(await canHavePlans(this.#options, this.#load))) return;
     await this.#apply(1);
     this.#version = 1;
   }
 
-  async #apply(version: number): Promise<void> {
-    const change: Parameters<typeof changeRules>[1]["change"] = (rules) =>
-      planPrefixes.reduce((others, prefix) => withPlans(others, 0, plansFile(prefix, version)), rules);
-    for (;;) {
-      const error = await this.#options.asker.administer((port) =>
-        changeRules(port, { database: 0, change, force: true }),
-      );
-      if (error === undefined) return;
-      check(error.code !== "INVALID_ARGUMENT", "reply-differs", () => `the plans were refused: ${error.message}`);
-    }
+  #apply(version: number): Promise<void> {
+    return applyPlans(
+      this.#options,
+      planPrefixes.map((prefix) => plansFile(prefix, version)),
+    );
   }
 
   async step(): Promise<void> {
@@ -338,20 +323,12 @@ export class PassWorkload implements MixedWorkload {
 
   // Reads
 
-  async #ask(read: ReadOperation): Promise<OutcomeValue> {
-    const { asker } = this.#options;
-    for (; ; await asker.pause(pauseUsMax)) {
-      const answer = await asker.read(read);
-      if (!(answer instanceof QuipuError)) return answer;
-    }
-  }
-
   async #read(customer: Customer): Promise<void> {
     const { effects } = this.#options;
     const hadFinals = customer.finals.size > 0;
     const admitted = customer.passes.filter(({ granted }) => granted > 0).length;
     const verify = expectStatement(customer, false);
-    const statement = statementOf(await this.#ask(readOf(customer)));
+    const statement = statementOf(await readUntilAnswered(this.#options, readOf(customer)));
     verify(statement, this.#latestMs);
     const periods = [...statement.periods.values()];
     if (statement.pace < admitted) effects.count("counter drained");
@@ -370,7 +347,8 @@ export class PassWorkload implements MixedWorkload {
         return ["running", "seats"].includes(wordOf(limit)) && numberOf(left) < numberOf(size);
       };
       const read = { type: "limits", ...name, attributes: attributesOf(team) } as const;
-      while (itemsOf(await this.#ask(read)).some(isTaken)) await this.#options.asker.pause(4 * pauseUsMax);
+      while (itemsOf(await readUntilAnswered(this.#options, read)).some(isTaken))
+        await this.#options.asker.pause(4 * pauseUsMax);
     }
   }
 

@@ -8,6 +8,9 @@ import { itemsOf, numberOf } from "./workload.ts";
 /** Only the first has shared limits. */
 export const planPrefixes = ["api:", "api2:"] as const;
 
+/** Those of the workload "leases". */
+export const leasePrefixes = ["hot:", "hot2:"] as const;
+
 export const grantAmount = 25;
 const sessionMs = 1_000;
 const periodMs = 1_000;
@@ -161,13 +164,15 @@ interface Period {
   included: number;
   paid: number;
   debt: number;
+  unconfirmed: number;
   isFinal: boolean;
 }
 
-const partsByName: Readonly<Record<string, "included" | "paid" | "debt">> = {
+const partsByName: Readonly<Record<string, Exclude<keyof Period, "isFinal">>> = {
   monthly: "included",
   "monthly.paid": "paid",
   "monthly.debt": "debt",
+  "monthly.unconfirmed": "unconfirmed",
 };
 
 export const wordOf = (outcome: OutcomeValue | undefined): string =>
@@ -189,7 +194,7 @@ export function statementOf(outcome: OutcomeValue): Statement {
     if (part === undefined) continue;
     for (const window of listOf(windows)) {
       const { endMs, used, state } = namedResult("listedWindow", itemsOf(window));
-      const period = periods.get(numberOf(endMs)) ?? { included: 0, paid: 0, debt: 0, isFinal: true };
+      const period = periods.get(numberOf(endMs)) ?? { included: 0, paid: 0, debt: 0, unconfirmed: 0, isFinal: true };
       periods.set(numberOf(endMs), {
         ...period,
         [part]: numberOf(used),

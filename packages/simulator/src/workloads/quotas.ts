@@ -10,7 +10,7 @@ import type { Rule } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { invoiceRule, Invoices } from "./invoices.ts";
-import { planPrefixes } from "./plan-accounts.ts";
+import { leasePrefixes, planPrefixes } from "./plan-accounts.ts";
 import { Tally } from "./tallies.ts";
 import {
   type AskCopy,
@@ -89,7 +89,9 @@ export class QuotaWorkload implements MixedWorkload {
   }
 
   #rulesWith(present: readonly Rule[], maximum: number): readonly Rule[] {
-    const ofPlans = present.filter((rule) => planPrefixes.some((each) => decodeUtf8(rule.prefix)?.startsWith(each)));
+    const ofPlans = present.filter((rule) =>
+      [...planPrefixes, ...leasePrefixes].some((each) => decodeUtf8(rule.prefix)?.startsWith(each)),
+    );
     return [{ database: 0, prefix: bytesOf(prefix), maximum }, invoiceRule, ...this.#otherRules(maximum), ...ofPlans];
   }
 

@@ -1,4 +1,4 @@
-/** Reads the three parts of an allowance at one moment, so that a period is never final with only some of its usage. */
+/** Reads the parts of an allowance at one moment, so that a period is never final with only some of its usage. */
 import { type Int64, resultItems } from "@quipu/core";
 import { windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -12,6 +12,7 @@ interface Period {
   included: Int64;
   paid: Int64;
   debt: Int64;
+  unconfirmed: Int64;
   isFinal: number;
 }
 
@@ -19,6 +20,7 @@ const parts = [
   ["own", "included"],
   ["paid", "paid"],
   ["debt", "debt"],
+  ["unconfirmed", "unconfirmed"],
 ] as const;
 
 /** Steps to find the rule of a key. */
@@ -32,7 +34,7 @@ export function mayHaveUsage({ counters }: State, database: number, id: number):
 }
 
 /**
- * Returns the result `allowanceUsage` of `resultFields`, which is the same for the keys of all three parts. Nothing if the
+ * Returns the result `allowanceUsage` of `resultFields`, which is the same for the keys of all its parts. Nothing if the
  * key belongs to no allowance, or that has no windows in the range. Throws OutOfSteps.
  */
 export function allowanceUsageOf(state: State, name: KeyName, range: WindowRange): readonly OutcomeValue[] {
@@ -45,11 +47,19 @@ export function allowanceUsageOf(state: State, name: KeyName, range: WindowRange
   const periods = new Map<number, Period>();
   for (const [part, field] of parts) {
     const own = part === planned.part ? key : joined(heads[part], tail);
-    // Most customers have neither paid nor debt.
+    // Most customers have only the included part.
     if (own !== key && isAbsent(state, database, own)) continue;
     const windows = listWindows(state, { database, key: own }, range);
     for (const { startMs, endMs, used, state: stage } of windows) {
-      const period = periods.get(endMs) ?? { startMs, endMs, included: 0, paid: 0, debt: 0, isFinal: 1 };
+      const period = periods.get(endMs) ?? {
+        startMs,
+        endMs,
+        included: 0,
+        paid: 0,
+        debt: 0,
+        unconfirmed: 0,
+        isFinal: 1,
+      };
       periods.set(endMs, period);
       // A part without usage in the period before does not know when that ended.
       period.startMs = Math.max(period.startMs, startMs);

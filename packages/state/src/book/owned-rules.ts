@@ -27,7 +27,8 @@ export const isAt =
 export function headsOf(prefix: Uint8Array, limits: readonly Limit[]): readonly Head[] {
   const heads = new Map<string, Head>();
   for (const limit of limits.toSorted((left, right) => right.number - left.number)) {
-    const parts: Head["part"][] = limit.kind === "allowance" ? ["own", "refused", "paid", "debt"] : ["own", "refused"];
+    const parts: Head["part"][] =
+      limit.kind === "allowance" ? ["own", "refused", "paid", "debt", "unconfirmed"] : ["own", "refused"];
     for (const part of limit.credit === "" ? parts : [...parts, "credit" as const]) {
       const name = part === "credit" ? limit.credit + limitSuffixes.own : limit.name + limitSuffixes[part];
       if (!heads.has(name))
@@ -71,7 +72,7 @@ export function contradictionOf(rule: Rule, wanted: RuleProperties): string | un
 export function misfitOf(rule: Rule, { limit, part }: Head): string | undefined {
   const isFree = (name: Owned): boolean =>
     name === "maximum"
-      ? part !== "debt" && part !== "refused"
+      ? part === "own" || part === "paid" || part === "credit"
       : name === "rate" && rule.rate !== null && part === "own" && limit.kind === "rate";
   const name = owned.find((each) => rule[each] !== undefined && !isFree(each));
   return name && ownedWords[name];

@@ -3,7 +3,7 @@ import { resultItems, stringOfBytes } from "@quipu/core";
 import { bytesOrNull, keyFields } from "@quipu/tables/common/codec-fields";
 import { version2Level } from "@quipu/tables/common/feature-level";
 import { planDatabaseOf } from "@quipu/tables/common/field-name";
-import { array, bytes, failure, integer, nil, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
+import { array, bytes, failure, integer, nil, ok, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import { holdOpen } from "@quipu/tables/holds/hold";
 import { attributesCodec, planHoldName, planHoldOf } from "@quipu/tables/holds/pass";
 import { planNumber } from "@quipu/tables/rules/plans";
@@ -39,7 +39,14 @@ const admit = define("admit", admitFields).writes({
 const report = define("report", reportFields).writes({
   ...changesAccount,
   opcode: 105,
-  apply: (state, operation) => withAccount(state, operation, {}, (account) => applyReport(account, operation)),
+  apply(state, operation) {
+    const { database, key, id, step } = operation;
+    const outcome = withAccount(state, operation, {}, (account) => applyReport(account, operation));
+    if (step !== "lapse" || outcome.type !== "error" || outcome.code !== "NOT_FOUND") return outcome;
+    // The plans are gone, and with them all that a lease could be charged on.
+    state.holds.drop(database, planHoldName("pass", key, id));
+    return ok;
+  },
 });
 
 /** Holds the amounts of a decision on the shared limits. Nodes send it, not clients. */

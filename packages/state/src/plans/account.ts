@@ -61,6 +61,8 @@ export class Account {
   readonly nowMs: number;
   readonly isWrite: boolean;
   #keyCount = 0;
+  /** True while a lease is judged or described. */
+  isForLease = false;
   /** The first reason why a counter that was read cannot be used. Check it before the first change. */
   problem: OutcomeValue | undefined = undefined;
 

@@ -26,6 +26,7 @@ export function admit(account: Account, operation: Admit): OutcomeValue {
   const { id, meters, attributes, shared } = operation;
   const invalid = refusalOfRequest(book, operation);
   if (invalid !== undefined) return invalid;
+  const isLease = (account.isForLease = operation.isLease === true);
   const name = id === null ? undefined : planHoldName("pass", account.key, id);
   const stored = name && findPass(state, database, name);
   if (name !== undefined && stored !== undefined) return admitAgain(account, operation, name, stored);
@@ -42,7 +43,7 @@ export function admit(account: Account, operation: Admit): OutcomeValue {
   if (!hasRoomFor(account, gauges, name !== undefined, isOpen)) return failure("OVERLOADED");
 
   for (const tally of tallies) account.add(tally, 1);
-  const terms = { state: isOpen ? "open" : "admitted", isLate: false, hasShared } as const;
+  const terms = { state: isOpen ? "open" : "admitted", isLate: false, hasShared, isLease } as const;
   const pass = startPass(
     account,
     gauges,
@@ -107,9 +108,11 @@ export function startPass(
   account: Account,
   gauges: readonly Gauge[],
   { meters, attributes, bornAtMs }: Admitted,
-  { state, isLate, hasShared }: Pick<Pass, "state" | "isLate" | "hasShared">,
+  { state, isLate, hasShared, isLease }: Pick<Pass, "state" | "isLate" | "hasShared" | "isLease">,
 ): Pass {
   const { logTimeMs, limits: machineLimits } = account.state;
+  // A lease remembers its windows, so that a late report corrects no later one.
+  for (const { counter } of isLease ? gauges : []) if (counter.rule.times !== null) account.ensure(counter);
   return {
     state,
     admittedAtMs: logTimeMs,
@@ -118,10 +121,11 @@ export function startPass(
     keptUntilMs: Math.max(logTimeMs, bornAtMs ?? 0) + machineLimits.holdRetentionMs,
     isLate,
     hasShared,
+    isLease,
     allowances: 0,
     attributes,
     meters,
-    limits: gauges.map((gauge) => bookAdmission(account, gauge, meters, isLate)),
+    limits: gauges.map((gauge) => bookAdmission(account, gauge, meters, isLate || isLease)),
   };
 }
 
@@ -129,7 +133,7 @@ export function startPass(
 function admitAgain(account: Account, operation: Admit, name: Uint8Array, stored: StoredPass): OutcomeValue {
   const { pass, amounts, endMs } = stored;
   if (pass === undefined || (pass.state !== "open" && pass.state !== "admitted")) return endedPass(name, stored);
-  if (!pass.isLate && !isSameRequest(pass, operation))
+  if (pass.isLease !== account.isForLease || (!pass.isLate && !isSameRequest(pass, operation)))
     return failure("IDEMPOTENCY_MISMATCH", { type: "hold", id: (idOfPart(name) as Uint8Array).slice() });
   const gauges = gaugesOfPass(account, pass, amounts);
   for (const gauge of gauges) {

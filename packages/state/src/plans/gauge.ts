@@ -46,12 +46,19 @@ export class Gauge {
   /** What is left of `own` if it is held in a quota's window that has ended; otherwise -1. */
   leftBehind = -1;
   verdict: Verdict = "ALLOWED";
+  /** False if the request is admitted whatever the verdict. */
+  isBinding: boolean;
+  /** The value of the limit's attribute. */
+  attribute: Uint8Array | undefined = undefined;
+  /** Read only when it is needed: see {@link unconfirmedOf}. */
+  unconfirmed: Reading | undefined = undefined;
   retryMs = 0;
 
   constructor(limit: BookLimit, counter: Reading, terms: Terms) {
     this.limit = limit;
     this.counter = counter;
     this.terms = terms;
+    this.isBinding = terms.isEnforced;
   }
 }
 
@@ -121,6 +128,7 @@ function readGauge(
     isEnforced,
   });
   gauge.own = own;
+  gauge.attribute = value;
   if (isGone && limit.kind === "quota") gauge.leftBehind = Number(own.delta);
   if (paid === undefined) return gauge;
   const debt = readPart(account, account.keyOf(limit.heads.debt, value), counter.period);
@@ -143,7 +151,13 @@ function inClosedPeriod(account: Account, { key, rule }: Reading, mark: Position
   return reading;
 }
 
-/** Reads the paid part or the debt, of the present period or of a closed one. */
+/** Reads what lapsed leases were charged of an allowance, in the period of its gauge. */
+export function unconfirmedOf(account: Account, gauge: Gauge): Reading {
+  const { limit, attribute, counter } = gauge;
+  return (gauge.unconfirmed ??= readPart(account, account.keyOf(limit.heads.unconfirmed, attribute), counter.period));
+}
+
+/** Reads a part of an allowance besides the included one, of the present period or of a closed one. */
 function readPart(account: Account, key: Uint8Array, period: ClosedWindow | undefined): Reading {
   const live = account.read(key);
   if (period === undefined) return live;

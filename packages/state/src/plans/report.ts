@@ -2,9 +2,9 @@
  * Applies the report of a pass: books its totals, and renews, grows, finishes or cancels it (docs/design/plans.md#passes).
  * All amounts are totals, so a repeated or late report changes nothing.
  */
-import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, ok, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { ownerPrefix } from "@quipu/tables/common/owners";
-import { endIn } from "@quipu/tables/holds/hold-ends";
+import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
 import { type Pass, type PassMeter, planHoldName } from "@quipu/tables/holds/pass";
 import { planLimits } from "@quipu/tables/rules/plans";
 import { unknownHold } from "../holds/known-hold.ts";
@@ -12,6 +12,7 @@ import type { Account } from "./account.ts";
 import { refusalOfNew, startPass } from "./admit.ts";
 import { type Gauge, gaugesOfPass, gaugesOfPlan } from "./gauge.ts";
 import { askShared, refusalOfTicket, withHead } from "./head.ts";
+import { bookLease, remainingMsOf } from "./lease.ts";
 import { type Demand, named, refusalOfRequest, type Report } from "./request.ts";
 import { endedPass, findPass, hasRoomFor, refusalOfAge, type StoredPass, storePass } from "./stored-pass.ts";
 import { bookReport, meterOf, noMeter, refundRate, undoAdmission } from "./usage.ts";
@@ -22,6 +23,7 @@ export function report(account: Account, operation: Report): OutcomeValue {
   if (invalid !== undefined) return invalid;
   const name = planHoldName("pass", account.key, operation.id);
   const stored = findPass(account.state, account.database, name);
+  if (operation.step === "lapse") return lapse(account, name, stored);
   if (stored === undefined) return reportUnknown(account, operation, name);
   const { pass, amounts, endMs } = stored;
   if (pass === undefined) return endedPass(name, stored);
@@ -39,6 +41,22 @@ export function report(account: Account, operation: Report): OutcomeValue {
   const gauges = gaugesOfPass(account, pass, amounts);
   if (account.problem !== undefined) return account.problem;
   return advance(account, operation, name, stored, pass, gauges);
+}
+
+/** Charges a lease that is overdue, or closes one that was charged. Its part among the shared limits asks by itself. */
+function lapse(account: Account, name: Uint8Array, stored: StoredPass | undefined): OutcomeValue {
+  const { holds, logTimeMs, failpoint } = account.state;
+  if (stored?.pass?.isLease !== true || stored.id < 0 || holds.dueAtMs(stored.id) > logTimeMs) return ok;
+  const { pass, amounts, id, user } = stored;
+  const gauges = gaugesOfPass(account, pass, amounts);
+  if (account.problem !== undefined) return account.problem;
+  const keptMs = pass.state === "open" ? planLimits.lapsedMs : remainingMsOf(account, gauges);
+  const isReleased = failpoint === "lapsed-lease-released";
+  const meters = isReleased ? pass.meters.map((meter) => ({ ...meter, estimate: 0 })) : pass.meters;
+  const next = { ...pass, state: keptMs > 0 ? "lapsed" : "finished", revision: pass.revision + 1, meters } as const;
+  if (pass.state === "open") bookChange(account, gauges, pass, next);
+  storePass(account, { name, user, end: endAt(logTimeMs + keptMs), spread: null, replaced: id }, gauges, next);
+  return ok;
 }
 
 /** Books late usage, or keeps a canceled id from being admitted. */
@@ -61,7 +79,7 @@ function reportUnknown(account: Account, operation: Report, name: Uint8Array): O
     account,
     gauges,
     { meters, attributes, bornAtMs },
-    { state: "admitted", isLate: true, hasShared },
+    { state: "admitted", isLate: operation.isLocal !== true, hasShared, isLease: false },
   );
   return advance(account, operation, name, { id: -1, user: ownerPrefix(operation.user) }, pass, gauges);
 }
@@ -71,7 +89,7 @@ function reportUnknown(account: Account, operation: Report, name: Uint8Array): O
  * growth.
  */
 function refusalOfShared({ state, book }: Account, operation: Report, pass: Pass): OutcomeValue | undefined {
-  const growth = growthOf(pass.meters, operation);
+  const growth = pass.isLease ? [] : growthOf(pass.meters, operation);
   const mayRefuse = book.shared.terms.some(({ limit, isEnforced }) => {
     const { kind, meterBytes } = book.limits.get(limit) ?? {};
     return isEnforced && kind === "quota" && meterBytes !== undefined && named(growth, meterBytes) !== undefined;
@@ -124,9 +142,12 @@ function advance(
   const { step } = operation;
   let meters = raised(pass.meters, operation.meters, "used");
   const isUnused = meters.every(({ used }) => used === 0);
-  const state = step === "renew" ? "open" : step === "cancel" && isUnused ? "canceled" : "finished";
+  // A lease neither grows nor lives longer, so its terms are never older than its lifetime.
+  const isFixed = pass.isLease && step === "renew";
+  const ended = step === "cancel" && isUnused ? "canceled" : "finished";
+  const state = isFixed ? pass.state : step === "renew" ? "open" : ended;
   bookChange(account, gauges, pass, { state, meters });
-  const growth = growthOf(meters, operation);
+  const growth = isFixed ? [] : growthOf(meters, operation);
   if (growth.length > 0) {
     const wanted = raised(meters, operation.meters, "estimate");
     for (const gauge of gauges) {
@@ -136,7 +157,7 @@ function advance(
     }
     if (gauges.every(lets) && operation.shared?.isRefused !== true) meters = wanted;
   }
-  const end = endIn(operation.lifetimeMs, account.state);
+  const end = isFixed ? account.state.holds.endOf(id) : endIn(operation.lifetimeMs, account.state);
   const next = { ...pass, state, revision: pass.revision + 1, meters } as const;
   const kept = storePass(account, { name, user, end, spread: null, replaced: id }, gauges, next);
   if (state === "canceled") closeUnusedWindows(account, gauges);
@@ -151,6 +172,10 @@ export function bookChange(
   { state, meters }: Pick<Pass, "state" | "meters">,
 ): void {
   for (const gauge of gauges) {
+    if (pass.isLease) {
+      bookLease(account, gauge, pass, { state, meters });
+      continue;
+    }
     if (state === "canceled") undoAdmission(account, gauge, pass);
     else bookReport(account, gauge, pass, meters);
     if (state !== "finished" || gauge.limit.kind !== "rate") continue;

@@ -58,11 +58,20 @@ export const admitFields = {
   id: bytesOrNull,
   /** Set if nobody will finish the request although it has an id: a node gives one for shared limits and for proxies. */
   isMomentary: codec.optional(codec.oneOf([true])),
+  /** Set for a lease, which has only estimates. */
+  isLease: codec.optional(codec.oneOf([true])),
 };
 
 export type Admit = { readonly type: "admit" } & codec.ValueOf<typeof admitFields>;
 
-export const reportFields = { ...decisionFields, id: codec.bytes, step: codec.oneOf(["renew", "finish", "cancel"]) };
+export const reportFields = {
+  ...decisionFields,
+  id: codec.bytes,
+  /** Only nodes send "lapse", for a lease that is overdue. */
+  step: codec.oneOf(["renew", "finish", "cancel", "lapse"]),
+  /** Set if an unknown id was admitted from a lease, and not during an outage. Its usage then counts against rates. */
+  isLocal: codec.optional(codec.oneOf([true])),
+};
 
 export type Report = { readonly type: "report" } & codec.ValueOf<typeof reportFields>;
 
@@ -99,13 +108,15 @@ export function isValue(bytes: Uint8Array, start: number = 0, end: number = byte
 export function refusalOfRequest(book: Book, request: Admit | Report): OutcomeValue | undefined {
   const { id, meters, attributes, lifetimeMs } = request;
   if (id !== null && (id.length === 0 || id.length > planLimits.idBytesMax)) return invalid("badId", id);
+  const isLease = request.type === "admit" && request.isLease === true;
+  if (isLease && (id === null || meters.length === 0)) return failure("INVALID_ARGUMENT");
   if (lifetimeMs === 0 || lifetimeMs > planLimits.lifetimeMaxMs) return failure("INVALID_ARGUMENT");
   for (const meter of meters) {
     const { name, estimate, used } = meter;
     if (!book.meters.some((each) => isSame(each, name))) return invalid("unknownMeter", name);
     if (named(meters, name) !== meter) return invalid("namedTwice", name);
     if (request.type === "report") continue;
-    if (used !== null) return failure("INVALID_ARGUMENT");
+    if (used !== null || (isLease && meter.known !== null)) return failure("INVALID_ARGUMENT");
     if (estimate !== null && (id === null || request.isMomentary === true)) return invalid("needsId", name);
   }
   return refusalOfAttributes(attributes);

@@ -60,10 +60,11 @@ export function* decideShared(
     key: sharedNameOf(given.key),
     pass: planHoldName("pass", given.key, operation.id as Uint8Array),
   };
+  const kind = { isReport: given.type === "report", isLease: given.type === "admit" && given.isLease === true };
   let outcome = first ?? (given.type === "report" ? yield given : nil);
   let question: Question | undefined = outcome === nil ? { meters, attributes, revision: 0 } : questionOf(outcome);
   for (let attempt = 1; attempt <= attemptsMax; attempt++) {
-    const taken = question && (yield* takeTicket({ ...names, ...question, isReport: given.type === "report" }, node));
+    const taken = question && (yield* takeTicket({ ...names, ...question, ...kind }, node));
     if (taken?.outcome.type === "error") return taken.outcome;
     const [judged, wouldRefuse] = itemsOf(taken?.outcome);
     const isRefused = judged !== undefined && verdictOf(judged) !== "ALLOWED";
@@ -121,14 +122,18 @@ function joined(own: OutcomeValue, judged: OutcomeValue | undefined, followed: O
     const fields = namedResult("decidedLimit", itemsOf(row));
     const before = shared.rest.find((each) => isSame(bytesOf(itemsOf(each)[0]), bytesOf(fields.name)));
     const { refusal = nil } = namedResult("decidedLimit", itemsOf(before));
-    return array(resultItems("decidedLimit", { ...fields, refusal }) as OutcomeValue[]);
+    return array([...(resultItems("decidedLimit", { ...fields, refusal }) as OutcomeValue[]), ...fields.rest]);
   });
   const head = { verdict: verdictOutcomes[verdict], plan: mine.plan ?? nil, isOpen: mine.isOpen ?? nil, retryAfterMs };
   return array([...resultItems("decision", head), ...mine.rest, ...rows]);
 }
 
-/** Brings an overdue ticket or part up to date with its pass `primary`. Returns false if it has to be asked again. */
+/**
+ * Brings an overdue ticket or part up to date with its pass `primary`, or lets an overdue lease lapse. Returns false if it
+ * has to be asked again.
+ */
 export function* recoverShared({ database, key: name }: KeyName, primary: Uint8Array): SharedSteps<boolean> {
+  if (planHoldOf(name) === "pass") return (yield lapseOf(database, name)).type !== "error";
   const answer = yield { type: "passHead", database, key: primary };
   if (answer.type !== "array") return false;
   const [headAtMs, head, endMs] = answer.items;
@@ -143,4 +148,22 @@ export function* recoverShared({ database, key: name }: KeyName, primary: Uint8A
     endMs: numberOf(endMs),
   };
   return outcome.type !== "error";
+}
+
+/** Returns the report by which the lease with this name lapses. */
+export function lapseOf(database: number, name: Uint8Array): Report {
+  const shown = idOfPart(name) as Uint8Array;
+  const keyBytes = shown.indexOf(0x7d) + 1; // }
+  const [key, id] = [shown.slice(0, keyBytes), shown.slice(keyBytes + 1)];
+  return {
+    type: "report",
+    step: "lapse",
+    database,
+    key,
+    id,
+    meters: [],
+    attributes: [],
+    bornAtMs: null,
+    lifetimeMs: 1,
+  };
 }

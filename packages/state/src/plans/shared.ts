@@ -19,7 +19,7 @@ import { type Gauge, gaugesOfPass, gaugesOfPlan } from "./gauge.ts";
 import { bookChange, closeUnusedWindows } from "./report.ts";
 import { demandsCodec, isSame, named, refusalOfAttributes, refusalOfMissing } from "./request.ts";
 import { findPass, storePass } from "./stored-pass.ts";
-import { decisionOf, judge, lets, neededOf } from "./verdict.ts";
+import { decisionOf, judgeNew, lets, neededOf } from "./verdict.ts";
 
 /** `key` is the name of the shared limits, and `pass` that of the customer's pass. */
 const sharedFields = { ...keyFields, pass: codec.bytes };
@@ -31,6 +31,7 @@ export const ticketFields = {
   untilMs: codec.varint,
   /** True for a report, whose estimates are the growth that it wants. Only quotas judge it. */
   isReport: codec.flag,
+  isLease: codec.flag,
   meters: demandsCodec,
   attributes: attributesCodec,
 };
@@ -62,6 +63,7 @@ export function takeTicket(account: Account, operation: TakeTicket): OutcomeValu
   const invalid =
     refusalOfAttributes(attributes) ?? (isReport ? undefined : refusalOfMissing(book, book.shared, attributes));
   if (invalid !== undefined) return invalid;
+  account.isForLease = operation.isLease;
   const gauges = gaugesOfPlan(account, attributes);
   const judged = gauges.filter(({ limit }) => !isReport || (limit.kind === "quota" && named(meters, limit.meterBytes)));
   const needs = new Map(judged.map((gauge) => [gauge, judgeTicket(account, gauge, operation)]));
@@ -112,7 +114,7 @@ function judgeTicket(account: Account, gauge: Gauge, operation: TakeTicket): num
   const moved = isGone ? Math.max(0, Number(own.delta) - (named(operation.meters, limit.meterBytes)?.used ?? 0)) : 0;
   const staying = isGone ? 0 : Number(own?.delta ?? 0);
   counter.held -= staying;
-  judge(account, gauge, needed && needed + moved + staying);
+  judgeNew(account, gauge, needed && needed + moved + staying);
   counter.held += staying;
   return (needed ?? 0) + moved;
 }
@@ -125,7 +127,7 @@ function fitsWithoutTickets(account: Account, gauge: Gauge, { meters }: TakeTick
   const underName = entry < 0 ? 0 : Number(counters.heldNames.amounts.sum(entry, maximumEnd));
   counter.held -= underName;
   gauge.verdict = "ALLOWED";
-  judge(account, gauge, neededOf(gauge, meters));
+  judgeNew(account, gauge, neededOf(gauge, meters));
   const fits = lets(gauge);
   counter.held += underName;
   Object.assign(gauge, { verdict, retryMs });
@@ -154,6 +156,7 @@ export function followPass(state: State, operation: FollowPass): OutcomeValue {
 
 function followHead(account: Account, operation: FollowPass, head: Pass): OutcomeValue {
   const { state, database } = account;
+  account.isForLease = head.isLease && head.revision === 1;
   const name = partNameOf(operation);
   const stored = findPass(state, database, name);
   // An older part belongs to an earlier use of the id.
@@ -163,7 +166,10 @@ function followHead(account: Account, operation: FollowPass, head: Pass): Outcom
     (own.admittedAtMs > head.admittedAtMs ||
       own.revision > head.revision ||
       (own.revision === head.revision && own.state !== "open"));
-  const isOver = own === undefined ? head.state === "canceled" : own.state === "finished" || own.state === "canceled";
+  // A lapsed lease can outlast its part, and is then charged already.
+  const isForgotten = head.isLease && head.admittedAtMs + planLimits.lapsedMs < state.logTimeMs;
+  const isOver =
+    own === undefined ? head.state === "canceled" || isForgotten : own.state === "finished" || own.state === "canceled";
   const gauges =
     own === undefined || isOver
       ? gaugesOfPlan(account, head.attributes)
@@ -178,7 +184,9 @@ function followHead(account: Account, operation: FollowPass, head: Pass): Outcom
   }
   const changed = isOver ? [] : gauges;
   const meters = head.meters.map((meter) => ({ ...meter, used: 0 }));
-  const before = own ?? startPass(account, changed, { meters, attributes: head.attributes, bornAtMs: null }, head);
+  const before =
+    own ??
+    startPass(account, changed, { meters, attributes: head.attributes, bornAtMs: null }, { ...head, state: "open" });
   bookChange(account, changed, before, head);
   // The part is remembered for longer than its pass, which a report may open again.
   const keptMs = state.limits.holdRetentionMs + (head.state === "lapsed" ? planLimits.lapsedMs + askAfterMsMax : 0);

@@ -1,5 +1,5 @@
 /** Finds a pass, and stores it: as a hold while it is open, and otherwise like a receipt. */
-import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { resourceBits } from "@quipu/tables/common/owners";
 import { type HeldAmount, holdOpen, idOfPart, type Spread } from "@quipu/tables/holds/hold";
 import type { HoldEnd } from "@quipu/tables/holds/hold-ends";
@@ -18,7 +18,7 @@ import type { State } from "@quipu/tables/state";
 import { markOf } from "../access/windows.ts";
 import { findHold } from "../holds/known-hold.ts";
 import type { Account, Reading } from "./account.ts";
-import { type Beyond, type Gauge, markOfPeriod } from "./gauge.ts";
+import { type Beyond, type Gauge, markOfPeriod, unconfirmedOf } from "./gauge.ts";
 import { planFailure } from "./request.ts";
 import { meterOf } from "./usage.ts";
 
@@ -83,23 +83,33 @@ export interface PassEntry {
   readonly replaced: number;
 }
 
+/** Q.HOLDS finds leases by these owners. */
+const leaseOwners = { open: textOutcome("lease").value, lapsed: textOutcome("lapsed lease").value } as const;
+
 /** Stores a pass whose usage is booked, with what it holds now. Returns it as it was stored. */
 export function storePass(account: Account, entry: PassEntry, gauges: readonly Gauge[], given: Pass): Pass {
   const { state, database } = account;
   const { name, user, end, spread, replaced } = entry;
   if (replaced >= 0) state.holds.dropEntry(replaced);
   let pass: Pass;
-  if (given.state === "open") {
+  // A lease is a part of itself: it does not end by itself, and nodes find it when it is overdue.
+  const isLease = given.isLease && spread === null;
+  if (given.state === "open" || (isLease && given.state === "lapsed")) {
     for (const gauge of gauges) gauge.holding = holdingOf(gauge, given);
     const pinned = gauges.filter(({ beyond }) => beyond !== undefined);
     const others = gauges.filter(({ beyond, holding }) => beyond === undefined && holding > 0);
     const amounts = [...pinned, ...others].map((gauge) => amountOf(account, gauge));
+    // Amounts of 0 keep what a late report may correct from becoming final.
+    for (const gauge of given.state === "lapsed" ? pinned : []) {
+      const unconfirmed = unconfirmedOf(account, gauge);
+      if (unconfirmed.id >= 0 || unconfirmed.mark !== null) amounts.push(pinOf(account, unconfirmed, 0));
+    }
     pass = { ...given, allowances: pinned.length };
     const openedAtMs = state.context.doubtedMs || pass.admittedAtMs;
     const hold = {
-      owner: null,
+      owner: given.isLease ? leaseOwners[given.state as "open" | "lapsed"] : null,
       amounts,
-      spread,
+      spread: isLease ? { type: "part" as const, primary: name } : spread,
       pass: encodePass(pass),
       user,
       openedAtMs,
@@ -121,10 +131,13 @@ export function storePass(account: Account, entry: PassEntry, gauges: readonly G
   return pass;
 }
 
-function holdingOf(gauge: Gauge, { meters, isLate }: Pass): number {
-  if (gauge.limit.kind === "slots") return isLate ? 0 : 1;
+function holdingOf(gauge: Gauge, { state, meters, isLate, isLease }: Pass): number {
+  const { kind } = gauge.limit;
+  if (kind === "slots") return isLate ? 0 : 1;
   const { estimate, used } = meterOf(gauge, meters);
-  return gauge.limit.kind === "rate" ? 0 : Math.max(0, estimate - used);
+  // Otherwise the estimate is booked.
+  const isHeld = kind === "allowance" || (state === "open" && (kind === "quota" || isLease));
+  return isHeld ? Math.max(0, estimate - used) : 0;
 }
 
 /** A counter with windows is created, so that the amount belongs to one of them. Others are held under their name. */

@@ -13,19 +13,19 @@ export const noMeter: Omit<PassMeter, "name"> = { known: 0, first: 0, estimate: 
 export const meterOf = ({ limit }: Gauge, meters: readonly PassMeter[]): Omit<PassMeter, "name"> =>
   named(meters, limit.meterBytes) ?? noMeter;
 
-/** Books what an admission knows, and returns the limit as its pass remembers it. Late usage skips rates. */
+/** Books what an admission knows, and returns the limit as its pass remembers it. Late usage and leases skip rates. */
 export function bookAdmission(
   account: Account,
   gauge: Gauge,
   meters: readonly PassMeter[],
-  isLate: boolean,
+  skipsRates: boolean,
 ): PassLimit {
   const { counter, beyond } = gauge;
   const { known, first } = meterOf(gauge, meters);
   const [valueBefore, paidBefore] = [counter.value, beyond?.paid.value ?? 0];
   if (beyond !== undefined) bookAllowance(account, gauge, beyond, known, 0);
   else if (gauge.limit.kind === "quota") account.add(counter, known);
-  else if (!isLate) account.add(counter, known + first);
+  else if (!skipsRates) account.add(counter, known + first);
   const { limit, size, paidMax, usesCredit, isEnforced } = gauge.terms;
   const included = beyond === undefined ? 0 : counter.value - valueBefore;
   const paid = (beyond?.paid.value ?? 0) - paidBefore;
@@ -41,16 +41,18 @@ export function bookReport(account: Account, gauge: Gauge, pass: Pass, meters: r
   if (used <= before) return;
   const estimated = Math.min(used - before, Number(own?.delta ?? 0));
   if (beyond !== undefined) return bookAllowance(account, gauge, beyond, used - before, estimated);
-  if (gauge.limit.kind === "rate") {
-    if (!pass.isLate) account.add(counter, Math.max(used, first) - Math.max(before, first));
-    return;
-  }
-  // As with any hold, what was held counts for the window that admitted it.
-  const past = gauge.leftBehind < 0 ? 0 : estimated;
+  if (gauge.limit.kind !== "rate") bookQuota(account, gauge, used - before);
+  else if (!pass.isLate) account.add(counter, Math.max(used, first) - Math.max(before, first));
+}
+
+/** As with any hold, what was held counts for the window that admitted it. */
+export function bookQuota(account: Account, gauge: Gauge, amount: number): void {
+  const { counter, own } = gauge;
+  const past = gauge.leftBehind < 0 ? 0 : Math.min(amount, Number(own?.delta ?? 0));
   if (past > 0 && own?.mark)
     account.state.counters.windows.book({ database: account.database, key: own.key }, own.mark, past);
   gauge.leftBehind -= past;
-  account.add(counter, used - before - past);
+  account.add(counter, amount - past);
 }
 
 /**

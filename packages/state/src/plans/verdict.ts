@@ -1,9 +1,10 @@
 /** Judges whether an amount fits a limit, and builds the answer of a decision (docs/design/plans.md#verdicts). */
 import { array, integer, nil, one, type OutcomeValue, textOutcome, zero } from "@quipu/tables/common/outcome";
 import { beyondAllowance } from "@quipu/tables/holds/reserve";
+import { planLimits } from "@quipu/tables/rules/plans";
 import { lengthMsOf } from "@quipu/tables/rules/window";
 import type { Account } from "./account.ts";
-import { type Beyond, type Gauge, type Verdict, verdicts } from "./gauge.ts";
+import { type Beyond, type Gauge, unconfirmedOf, type Verdict, verdicts } from "./gauge.ts";
 import { type Demand, named } from "./request.ts";
 
 /** The advice to wait if only running requests are in the way. Nobody knows when they end. */
@@ -11,11 +12,22 @@ const soonMs = 1_000;
 
 /** Judges an admission under every limit. Returns true if no enforced one refuses. */
 export function judgeAdmission(account: Account, gauges: readonly Gauge[], meters: readonly Demand[]): boolean {
-  for (const gauge of gauges) judge(account, gauge, neededOf(gauge, meters));
+  for (const gauge of gauges) judgeNew(account, gauge, neededOf(gauge, meters));
   return gauges.every(lets);
 }
 
-export const lets = ({ verdict, terms }: Gauge): boolean => verdict === "ALLOWED" || !terms.isEnforced;
+export const lets = ({ verdict, isBinding }: Gauge): boolean => verdict === "ALLOWED" || !isBinding;
+
+/**
+ * Like {@link judge}, for an admission. A lease must leave most of a limit to others. Its client takes no slots, and does
+ * not count whom an unenforced limit would refuse, so such requests have to come to the server.
+ */
+export function judgeNew(account: Account, gauge: Gauge, amount: number | undefined): void {
+  if (!account.isForLease) return judge(account, gauge, amount);
+  gauge.isBinding = true;
+  if (gauge.limit.kind === "slots") refuse(gauge, "NEVER");
+  else judge(account, gauge, amount && amount * planLimits.leaseParts);
+}
 
 /** Returns the room that an admission needs, or undefined if it uses nothing of the meter. An estimate of 0 needs some. */
 export function neededOf({ limit }: Gauge, meters: readonly Demand[]): number | undefined {
@@ -56,7 +68,9 @@ function judgeAllowance(account: Account, gauge: Gauge, beyond: Beyond, amount: 
   const belowCap = Math.max(0, paidMax - paid.value);
   const together = beyondAllowance(size, value, held + needed);
   if (together === 0 || together <= Math.min(belowCap, balance - reservedByOthers)) return;
-  const alone = beyondAllowance(size, value, needed);
+  // Lapsed leases go on holding, and waiting does not help against that.
+  const lost = held === 0 ? 0 : Math.max(0, Math.min(held, unconfirmedOf(account, gauge).value));
+  const alone = beyondAllowance(size, value, lost + needed);
   if (alone <= Math.min(belowCap, balance))
     return wait(gauge, Math.min(soonMs, untilResetMs(account, gauge) ?? soonMs));
   if (alone <= belowCap) return refuse(gauge, "PAY");
@@ -135,6 +149,10 @@ export function decisionOf(account: Account, gauges: readonly Gauge[], isOpen: b
   }
   const retry = verdict === "WAIT" ? integer(retryMs) : nil;
   const items = [verdictOutcomes[verdict], account.plan?.nameOutcome ?? nil, isOpen ? one : zero, retry];
-  for (const gauge of gauges) items.push(array(limitItems(account, gauge)));
+  for (const gauge of gauges) {
+    const row = limitItems(account, gauge);
+    if (account.isForLease) row.push(textOutcome(gauge.limit.meter), textOutcome(gauge.limit.kind));
+    items.push(array(row));
+  }
   return array(items);
 }

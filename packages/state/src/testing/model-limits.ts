@@ -71,7 +71,7 @@ export class ModelLimit {
     this.periodSize = size ?? this.terms.size;
   }
 
-  /** `part` is empty, ".paid" or ".debt". */
+  /** `part` is empty, ".paid", ".debt" or ".unconfirmed". */
   keyOf(part: string = ""): string {
     return `${this.customer.prefix}${this.limit.name}${part}:${this.#suffix}`;
   }
@@ -168,7 +168,8 @@ export class ModelLimit {
     const { size, paidMax } = this.terms;
     if (this.balance < 0n) return { verdict: "PAY" };
     if (needed <= 0n || this.beyond(this.held + needed) <= most(0n, this.#spendable)) return undefined;
-    const [alone, belowCap] = [this.beyond(needed), most(0n, paidMax - this.used(".paid"))];
+    const lost = most(0n, least(this.held, this.used(".unconfirmed")));
+    const [alone, belowCap] = [this.beyond(lost + needed), most(0n, paidMax - this.used(".paid"))];
     if (alone > belowCap) return waitFor(needed > size + paidMax ? Infinity : (this.resetMs ?? Infinity));
     return alone > this.balance ? { verdict: "PAY" } : waitFor(Math.min(soonMs, this.resetMs ?? soonMs));
   }

@@ -28,6 +28,7 @@ export interface ModelPass {
   /** The time at which it is forgotten, once it has no hold. */
   readonly keptUntilMs: number;
   readonly isLate: boolean;
+  readonly isLease: boolean;
   readonly attributes: Attributes;
   readonly limits: readonly Admitted[];
   /** By meter: what was booked at the admission, the estimate then and now, and the highest total. */

@@ -14,7 +14,7 @@ import { type Customer, customerOf, sharedTag } from "./model-plans.ts";
 import { withNewRates } from "./model-rates.ts";
 import type { ModelState } from "./model-state.ts";
 import { addTo, addToPart, amountOf, bookAllowance, keepReserve, portionOf, putHold, refund } from "./model-usage.ts";
-import { array, error, type Expected, integer, nil, text } from "./replies.ts";
+import { array, error, type Expected, integer, nil, ok, text } from "./replies.ts";
 import { textOf } from "./text.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
@@ -100,23 +100,25 @@ function limitsOfPass(state: ModelState, pass: ModelPass): ModelLimit[] {
 
 type Refusals = ReadonlyMap<ModelLimit, Refusal | undefined>;
 
-const refusing = (refusals: Refusals): Refusal[] =>
-  [...refusals].flatMap(([{ terms }, refusal]) => (terms.isEnforced && refusal ? [refusal] : []));
+const refusing = (refusals: Refusals, isLease: boolean = false): Refusal[] =>
+  [...refusals].flatMap(([{ terms }, refusal]) => ((terms.isEnforced || isLease) && refusal ? [refusal] : []));
 
 function decision(
   customer: Customer,
   limits: readonly ModelLimit[],
   isOpen: boolean,
   refusals: Refusals = new Map(),
+  isLease: boolean = false,
 ): Expected {
-  const all = refusing(refusals);
+  const all = refusing(refusals, isLease);
+  const forLease = ({ limit }: ModelLimit): Expected[] => (isLease ? [text(limit.meter), text(limit.kind)] : []);
   const verdict = ["NEVER", "PAY", "WAIT"].find((word) => all.some((each) => each.verdict === word)) ?? "ALLOWED";
   return array(
     text(verdict),
     customer.plan === undefined ? nil : text(customer.plan.name),
     integer(Number(isOpen)),
     verdict === "WAIT" ? integer(Math.max(...all.map((each) => ("retryMs" in each ? each.retryMs : 0)))) : nil,
-    ...limits.map((each) => array(...each.row(refusals.get(each)))),
+    ...limits.map((each) => array(...each.row(refusals.get(each)), ...forLease(each))),
   );
 }
 
@@ -132,6 +134,7 @@ export function decide(state: ModelState, request: Request): Expected {
     hasTwice(meters) ||
     hasBadAttribute(request) ||
     meters.some(({ name }) => name.length === 0 || !customer.book.limits.some(({ meter }) => meter === textOf(name))) ||
+    (isLease(request) && (id === null || meters.length === 0 || meters.some(({ known }) => known !== null))) ||
     (request.type === "admit" &&
       meters.some(({ used, estimate }) => used !== null || (id === null && estimate !== null)));
   if (isBad) return error("INVALID_ARGUMENT");
@@ -140,6 +143,8 @@ export function decide(state: ModelState, request: Request): Expected {
   if (request.type === "report") return report(state, customer, request, pass);
   return pass === undefined ? admit(state, customer, request) : admitAgain(state, customer, request, pass);
 }
+
+const isLease = (request: Request): boolean => request.type === "admit" && request.isLease === true;
 
 const holdIdOf = ({ key, id }: Request): string => `\0A{}${textOf(key)}:${id === null ? "" : textOf(id)}`;
 
@@ -152,15 +157,20 @@ function admit(state: ModelState, customer: Customer, request: Variant<"admit">)
     if (!estimate.has(each.limit.meter)) return known.get(each.limit.meter) || undefined;
     return most(1n, amountIn(known, each) + amountIn(estimate, each));
   };
-  const refusals = new Map(limits.map((each) => [each, each.refusalOf(neededOf(each))]));
-  if (refusing(refusals).length > 0) return decision(customer, limits, false, refusals);
+  const refusalOf = (each: ModelLimit, needed = neededOf(each)): Refusal | undefined => {
+    if (!isLease(request)) return each.refusalOf(needed);
+    return each.limit.kind === "slots" ? { verdict: "NEVER" } : each.refusalOf(needed && 16n * needed);
+  };
+  const refusals = new Map(limits.map((each) => [each, refusalOf(each)]));
+  if (refusing(refusals, isLease(request)).length > 0)
+    return decision(customer, limits, false, refusals, isLease(request));
   for (const [{ limit }, refusal] of refusals)
     if (refusal) addTo(state, customer.database, `${customer.prefix}${limit.name}.refused:${customer.tag}`, 1n);
   const isOpen = request.id !== null && (estimate.size > 0 || limits.some(({ limit }) => limit.kind === "slots"));
   const pass = started(state, request, limits, false);
   if (request.id === null) keepReserves(limits);
-  else store(state, { ...pass, state: isOpen ? "open" : "admitted" }, limits, request.lifetimeMs, undefined);
-  return decision(customer, limits, isOpen, refusals);
+  else store(state, { ...pass, state: isOpen ? "open" : "admitted" }, limits, endAfter(state, request), undefined);
+  return decision(customer, limits, isOpen, refusals, isLease(request));
 }
 
 function admitAgain(state: ModelState, customer: Customer, request: Request, pass: ModelPass): Expected {
@@ -170,18 +180,23 @@ function admitAgain(state: ModelState, customer: Customer, request: Request, pas
     differ(pass.known, amountsOf(request, "known")) ||
     differ(pass.first, amountsOf(request, "estimate")) ||
     [...pass.attributes].some(([name, value]) => attributesOf(request).get(name) !== value);
-  if (isOther && !pass.isLate) return error("IDEMPOTENCY_MISMATCH");
-  return decision(customer, limitsOfPass(state, pass), pass.state === "open");
+  if ((isOther && !pass.isLate) || pass.isLease !== isLease(request)) return error("IDEMPOTENCY_MISMATCH");
+  return decision(customer, limitsOfPass(state, pass), pass.state === "open", new Map(), pass.isLease);
 }
 
 /** Books the known amounts, and on rates the estimates too. Late usage skips rates. */
 function started(state: ModelState, request: Request, limits: readonly ModelLimit[], isLate: boolean): ModelPass {
-  const [known, first] = [amountsOf(request, "known"), isLate ? none : amountsOf(request, "estimate")];
+  const [known, first] = [
+    amountsOf(request, "known"),
+    request.type === "report" ? none : amountsOf(request, "estimate"),
+  ];
   const admitted = limits.map((each): Admitted => {
     const { kind } = each.limit;
     const parts = kind === "allowance" ? bookAllowance(each, amountIn(known, each), 0n) : { included: 0n, paid: 0n };
     if (kind === "quota") addToPart(each, "", amountIn(known, each));
-    if (kind === "rate" && !isLate) addToPart(each, "", amountIn(known, each) + amountIn(first, each));
+    if (isLease(request) && kind !== "rate") portionOf(each, 0n);
+    if (kind === "rate" && !isLate && !isLease(request))
+      addToPart(each, "", amountIn(known, each) + amountIn(first, each));
     return { ...each.terms, ...parts, tag: each.customer.tag, windowEndMs: each.part()?.endMs ?? 0 };
   });
   return {
@@ -192,6 +207,7 @@ function started(state: ModelState, request: Request, limits: readonly ModelLimi
     admittedAtMs: state.logTimeMs,
     keptUntilMs: (request.bornAtMs ?? 0) + hourMs,
     isLate,
+    isLease: isLease(request),
     attributes: attributesOf(request),
     limits: admitted,
     ...{ known, first, estimate: first, used: none },
@@ -205,15 +221,17 @@ function report(
   pass: ModelPass | undefined,
 ): Expected {
   const totals = amountsOf(request, "used");
+  if (request.step === "lapse") return pass?.isLease === true ? lapseLease(state, pass) : ok;
   if (pass?.state === "expired") return error("HOLD_ENDED");
   if (pass?.state === "finished" || pass?.state === "canceled")
     return isAbove(totals, pass.used) ? error("HOLD_ENDED") : decision(customer, [], false);
+  if (pass?.isLease === true) return reportLease(state, customer, request, pass);
   if (pass !== undefined) return advance(state, customer, request, pass, limitsOfPass(state, pass));
   const isCanceled = request.step === "cancel" && !isAbove(totals, none);
   if (!isCanceled && request.bornAtMs === null) return error("NO_HOLD");
   const limits = isCanceled ? (refusalOfAge(state, request) ?? []) : limitsOfNew(state, customer, request);
   if (typeof limits === "string") return error(limits);
-  return advance(state, customer, request, started(state, request, limits, true), limits);
+  return advance(state, customer, request, started(state, request, limits, request.isLocal !== true), limits);
 }
 
 function advance(
@@ -246,9 +264,60 @@ function advance(
   const grows = isAbove(wanted, higherOf(pass.estimate, used)) && refusing(refusals).length === 0;
   const estimate = grows ? higherOf(pass.estimate, wanted) : pass.estimate;
   const next = step === "renew" ? "open" : isCanceled ? "canceled" : "finished";
-  store(state, { ...pass, state: next, used, estimate }, limits, request.lifetimeMs, hold);
+  store(state, { ...pass, state: next, used, estimate }, limits, endAfter(state, request), hold);
   if (isCanceled) limits.forEach(forgetUnusedWindow);
   return decision(customer, limits, step === "renew", refusals);
+}
+
+/** Returns all that a lease counts for: what it has reported, or its estimate once it has lapsed. */
+const takenBy = (lease: ModelPass, of: ModelLimit): bigint =>
+  most(amountIn(lease.used, of), lease.state === "lapsed" ? amountIn(lease.estimate, of) : 0n);
+
+/** Replaces a lease and its hold. Returns its limits. */
+function changeLease(state: ModelState, before: ModelPass, after: ModelPass, end: HoldEnd): readonly ModelLimit[] {
+  const [limits, hold] = [limitsOfPass(state, before), holdOf(state, before)];
+  state.holds.delete(`${before.database}/${before.holdId}`);
+  for (const each of limits) {
+    const more = takenBy(after, each) - takenBy(before, each);
+    const { kind, number } = each.limit;
+    if (kind === "allowance") {
+      const reported = amountIn(after.used, each) - amountIn(before.used, each);
+      book(each, before, amountIn(after.used, each), hold);
+      addToPart(each, ".unconfirmed", most(more - reported, -most(0n, each.used(".unconfirmed"))));
+    } else if (kind === "rate") addToPart(each, "", most(0n, more));
+    else if (more > 0n) book(each, { ...before, used: none }, more, hold);
+    else if (before.limits.some(({ limit, windowEndMs }) => limit === number && windowEndMs === each.part()?.endMs))
+      addToPart(each, "", most(more, -most(0n, each.used())));
+  }
+  store(state, after, limits, end, hold);
+  return limits;
+}
+
+function reportLease(state: ModelState, customer: Customer, request: Variant<"report">, lease: ModelPass): Expected {
+  const used = higherOf(lease.used, amountsOf(request, "used"));
+  const ended = request.step === "cancel" && !isAbove(used, none) ? "canceled" : "finished";
+  const next = request.step === "renew" ? lease.state : ended;
+  const limits = changeLease(state, lease, { ...lease, state: next, used }, holdOf(state, lease) as ModelHold);
+  if (next === "canceled") limits.forEach(forgetUnusedWindow);
+  return decision(customer, limits, next === "open");
+}
+
+/** A lease that has lapsed stays for a day, and then until the periods in which it holds have ended. */
+function lapseLease(state: ModelState, lease: ModelPass): Expected {
+  const [hold, { logTimeMs }] = [holdOf(state, lease), state];
+  if (hold === undefined || hold.expiresAtMs > logTimeMs) return ok;
+  const limits = limitsOfPass(state, lease);
+  const endsMs = limits.flatMap((each) =>
+    each.limit.kind === "allowance" && (each.portionIn(hold)?.delta ?? 0n) > 0n ? (each.part()?.endMs ?? 0) : [],
+  );
+  const expiresAtMs = Math.min(logTimeMs + dayMs, lease.state === "open" ? Infinity : Math.max(0, ...endsMs));
+  const end = { expiresAtMs, early: undefined };
+  if (expiresAtMs > logTimeMs) changeLease(state, lease, { ...lease, state: "lapsed" }, end);
+  else {
+    state.holds.delete(`${lease.database}/${lease.holdId}`);
+    store(state, { ...lease, state: "finished" }, limits, end, hold);
+  }
+  return ok;
 }
 
 /** Returns what a hold has of a quota in a window that has ended. */
@@ -292,35 +361,37 @@ function forgetUnusedWindow(of: ModelLimit): void {
     state.remove(customer.database, of.keyOf());
 }
 
+type HoldEnd = Pick<ModelHold, "expiresAtMs" | "early">;
+
+const endAfter = ({ clockMs, logTimeMs }: ModelState, { lifetimeMs }: Request): HoldEnd =>
+  endOf(clockMs + lifetimeMs, logTimeMs + lifetimeMs, lifetimeMs);
+
 /** Stores a pass with what it holds now, in place of the hold `before`, which has been removed. */
 function store(
   state: ModelState,
   pass: ModelPass,
   limits: readonly ModelLimit[],
-  lifetimeMs: number,
+  { expiresAtMs, early }: HoldEnd,
   before: ModelHold | undefined,
 ): void {
   const { database, holdId: id } = pass;
   const estimateBefore = state.passes.get(`${database}/${id}`)?.estimate ?? none;
   const keptUntilMs = Math.max(pass.keptUntilMs, state.logTimeMs + hourMs);
   state.passes.set(`${database}/${id}`, { ...pass, keptUntilMs });
-  if (pass.state === "open") {
+  if (pass.state === "open" || pass.state === "lapsed") {
     const amounts = limits.flatMap((each) => {
       const { kind } = each.limit;
       const unused = most(0n, amountIn(pass.estimate, each) - amountIn(pass.used, each));
-      const delta = kind === "slots" ? BigInt(!pass.isLate) : kind === "rate" ? 0n : unused;
-      if (delta === 0n && kind !== "allowance") return [];
+      const delta = kind === "slots" ? BigInt(!pass.isLate) : kind === "rate" && !pass.isLease ? 0n : unused;
+      if (kind !== "allowance" && (delta === 0n || pass.state === "lapsed")) return [];
       const past = leftBehind(each, before);
       // An estimate that grows moves to the present window.
       const stays = past !== undefined && amountIn(pass.estimate, each) === amountIn(estimateBefore, each);
       return amountOf(each.keyOf(), [stays ? { ...past, delta } : portionOf(each, delta)]);
     });
-    putHold(state, {
-      database,
-      id,
-      amounts,
-      ...endOf(state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs),
-    });
+    const charged = limits.filter((each) => pass.state === "lapsed" && each.part(".unconfirmed")?.born !== undefined);
+    const pins = charged.map((each) => amountOf(each.keyOf(".unconfirmed"), [portionOf(each, 0n, ".unconfirmed")]));
+    putHold(state, { database, id, amounts: [...amounts, ...pins], expiresAtMs, early });
   }
   keepReserves(limits);
   dropUnusedReserves(state, before);
@@ -339,19 +410,20 @@ function keepReserves(limits: readonly ModelLimit[]): void {
     if (each.limit.kind === "allowance") keepReserve(each, each.periodSize, each.terms.usesCredit);
 }
 
-/** A pass whose time has come lapses, and expires a day later. One without a hold is forgotten after an hour. */
+/** A pass whose time has come lapses, and expires a day later. One without a hold is forgotten after an hour. A lease waits for a node. */
 export function endPasses(state: ModelState): void {
   const { logTimeMs } = state;
   for (const [name, pass] of state.passes) {
     const stored = holdOf(state, pass);
     const hold = stored && lookedAt(stored, state);
     if (hold !== undefined) state.holds.set(name, hold);
-    if (hold !== undefined && hold.expiresAtMs <= logTimeMs)
+    if (hold !== undefined && hold.expiresAtMs <= logTimeMs && !pass.isLease)
       lapse(state, pass, hold, hold.expiresAtMs + (pass.state === "open" ? dayMs : 0));
     if (!state.holds.has(name) && (state.passes.get(name) as ModelPass).keptUntilMs <= logTimeMs)
       state.passes.delete(name);
   }
-  for (const [name, hold] of state.holds) if (hold.isOfPlan && hold.expiresAtMs <= logTimeMs) state.holds.delete(name);
+  for (const [name, hold] of state.holds)
+    if (hold.isOfPlan && hold.expiresAtMs <= logTimeMs && !state.passes.has(name)) state.holds.delete(name);
 }
 
 function lapse(state: ModelState, pass: ModelPass, hold: ModelHold, untilMs: number): void {

@@ -46,7 +46,7 @@ export function limitOf({ book }: Customer, number: number): Limit {
 /** Returns the limit that a key counts for. Of several with one name, that is the newest. */
 export function plannedLimit(state: State, database: number, key: string): Limit | undefined {
   const rule = bookRuleOf(state, database, key);
-  const name = rule && /^([\w-]+)(\.paid|\.debt)?:/.exec(key.slice(rule.prefix.length))?.[1];
+  const name = rule && /^([\w-]+)(\.paid|\.debt|\.unconfirmed)?:/.exec(key.slice(rule.prefix.length))?.[1];
   return rule?.plans?.limits.findLast((each) => each.name === name);
 }
 
@@ -54,7 +54,7 @@ export function plannedLimit(state: State, database: number, key: string): Limit
 export function plannedRule(state: State, database: number, key: string): KeyRule {
   const limit = plannedLimit(state, database, key);
   const terms = limit && customerOf(state, database, key)?.plan?.terms.find((each) => each.limit === limit.number);
-  if (terms === undefined || key.includes(".debt:{")) return {};
+  if (terms === undefined || /\.(debt|unconfirmed):\{/.test(key)) return {};
   if (key.includes(".paid:{")) return { maximum: terms.paidMax };
   return terms.rate === null ? { maximum: terms.size } : { maximum: terms.size, rate: terms.rate };
 }

@@ -24,12 +24,31 @@ const decision = {
     record({ untilMs: anyCount, revision: anyCount, isRefused: fc.boolean(), wouldRefuse: few(anyCount) }),
   ),
 };
-const ticket = { ticket: anyBytes, untilMs: anyCount, isReport: fc.boolean(), meters, attributes };
+const ticket = {
+  ticket: anyBytes,
+  untilMs: anyCount,
+  isReport: fc.boolean(),
+  isLease: fc.boolean(),
+  meters,
+  attributes,
+};
 const head = { ticket: fc.option(anyBytes), head: fc.option(anyBytes), headAtMs: anyCount, endMs: anyCount };
 
 export const anyPlanOperation = fc.oneof(
-  record({ type: constant("admit"), ...decision, id: fc.option(anyBytes), isMomentary: optional(constant(true)) }),
-  record({ type: constant("report"), ...decision, id: anyBytes, step: fc.constantFrom("renew", "finish", "cancel") }),
+  record({
+    type: constant("admit"),
+    ...decision,
+    id: fc.option(anyBytes),
+    isMomentary: optional(constant(true)),
+    isLease: optional(constant(true)),
+  }),
+  record({
+    type: constant("report"),
+    ...decision,
+    id: anyBytes,
+    step: fc.constantFrom("renew", "finish", "cancel", "lapse"),
+    isLocal: optional(constant(true)),
+  }),
   record({ type: constant("takeTicket"), ...on, pass: anyBytes, ...ticket }),
   record({ type: constant("followPass"), ...on, pass: anyBytes, ...head }),
   record({ type: constant("passHead"), ...on }),

@@ -33,15 +33,28 @@ function fieldsOf({ use = {}, estimate = {}, total = {}, per, atMs = null, forMs
   return { meters, attributes: attributesOf(per), bornAtMs: atMs, lifetimeMs: forMs };
 }
 
-export type AdmitWords = Words & { readonly id?: string };
-export type ReportWords = Words & { readonly step?: Report["step"] };
+export type AdmitWords = Words & { readonly id?: string; readonly isLease?: true };
+export type ReportWords = Words & Partial<Pick<Report, "step" | "isLocal">>;
 
 export function admit(customer: string, words: AdmitWords = {}): Admit {
-  return { type: "admit", ...on(customer), id: words.id === undefined ? null : bytes(words.id), ...fieldsOf(words) };
+  return {
+    type: "admit",
+    ...on(customer),
+    id: words.id === undefined ? null : bytes(words.id),
+    isLease: words.isLease,
+    ...fieldsOf(words),
+  };
 }
 
 export function report(customer: string, id: string, words: ReportWords = {}): Report {
-  return { type: "report", ...on(customer), id: bytes(id), step: words.step ?? "renew", ...fieldsOf(words) };
+  return {
+    type: "report",
+    ...on(customer),
+    id: bytes(id),
+    step: words.step ?? "renew",
+    isLocal: words.isLocal,
+    ...fieldsOf(words),
+  };
 }
 
 export function setPlan(customer: string, plan: string | null): Operation {

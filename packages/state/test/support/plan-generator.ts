@@ -2,6 +2,8 @@
 import { invariant, type LimitDefinition, type PlansFile, type Random, SeededRandom } from "@quipu/core";
 import { resourceBits } from "@quipu/tables/common/owners";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { planHoldOf } from "@quipu/tables/holds/pass";
+import { lapseOf } from "../../src/plans/shared-steps.ts";
 import type { Operation } from "../../src/operations/operations.ts";
 import { senderOf } from "../../src/record/record-users.ts";
 import { bytes, type Plain, plain } from "../bench.ts";
@@ -16,7 +18,7 @@ import { customers, PlanWorld } from "./plan-world.ts";
 
 const features = [
   ...["shared", "crashes", "backlog", "doubt", "users", "moves", "removals", "periods"],
-  ...["endingGrants", "raises", "changes", "byHand", "holdsOnAllowance", "largeAmounts"],
+  ...["endingGrants", "raises", "changes", "byHand", "holdsOnAllowance", "largeAmounts", "leases"],
 ] as const;
 type Feature = (typeof features)[number];
 
@@ -54,7 +56,7 @@ export class PlanGenerator {
     this.#random = new SeededRandom(seed);
     this.#note = note;
     this.#features = new Set(
-      features.filter((each) => this.#chance(each === "crashes" || each === "endingGrants" ? 50 : 25)),
+      features.filter((each) => this.#chance(["crashes", "endingGrants", "leases"].includes(each) ? 50 : 25)),
     );
     const hasCrashes = this.#has("shared") && this.#has("crashes");
     const hasModel = !this.#has("backlog") && !hasCrashes && !(this.#has("byHand") && this.#has("holdsOnAllowance"));
@@ -166,14 +168,18 @@ export class PlanGenerator {
 
   #newJob(customer: string): Job {
     const [sentAtMs, tokens] = [this.world.timeMs, this.#tokens(0, 15)];
-    const amounts = this.#pick<AdmitWords>(
-      ...Array.from({ length: 5 }, () => ({ use: { requests: 1 }, estimate: { tokens } })),
-      { use: { requests: 1, tokens } },
-      { estimate: { requests: 2, tokens } },
-      { use: { tokens: this.#tokens(0, 6) }, estimate: { tokens } },
-      { use: { requests: this.#pick(0, 1, 3) } },
-      { estimate: { tokens: this.#tokens(30, 90) } },
-    );
+    const lease = { isLease: true, estimate: { tokens: this.#tokens(1, this.#pick(1, 3)) } } as const;
+    const amounts =
+      this.#has("leases") && this.#chance(40)
+        ? lease
+        : this.#pick<AdmitWords>(
+            ...Array.from({ length: 5 }, () => ({ use: { requests: 1 }, estimate: { tokens } })),
+            { use: { requests: 1, tokens } },
+            { estimate: { requests: 2, tokens } },
+            { use: { tokens: this.#tokens(0, 6) }, estimate: { tokens } },
+            { use: { requests: this.#pick(0, 1, 3) } },
+            { estimate: { tokens: this.#tokens(30, 90) } },
+          );
     const atMs = this.#chance(15) ? null : sentAtMs + this.#pick(0, 0, 0, -500, 2 * hourMs);
     const forMs = this.#pick(40, 5_000, 60_000, 3 * hourMs, dayMs, dayMs);
     const words = { id: `job-${++this.#count}`, ...amounts, per: { key: this.#pick("k1", "k1", "k2") }, atMs, forMs };
@@ -192,7 +198,8 @@ export class PlanGenerator {
     const tokens = this.#chance(10) ? Math.max(0, job.total - this.#tokens(1, 5)) : job.total;
     const grown = this.#chance(40) ? { tokens: job.total + this.#tokens(0, 20) } : this.#chance(50) ? estimate : {};
     const total = { tokens, ...(tokens > 0 && this.#chance(20) && { requests: this.#pick(1, 3) }) };
-    return report(job.customer, id, { ...words, step, total, estimate: grown ?? {} });
+    const isLocal = this.#has("leases") && this.#chance(20) ? true : undefined;
+    return report(job.customer, id, { ...words, isLocal, step, total, estimate: grown ?? {} });
   }
 
   #decision(customer: string): Operation {
@@ -300,7 +307,8 @@ export class PlanGenerator {
       this.#settle(11 * 60_000);
     }
     world.timeMs += ms;
-    if (this.#has("shared") && ms > 0) this.#settle(0);
+    // A lease may also stay overdue for a while.
+    if ((this.#has("shared") && ms > 0) || (this.#has("leases") && this.#chance(70))) this.#settle(0);
   }
 
   /** Lets time pass, and ends all that is due. */
@@ -309,6 +317,8 @@ export class PlanGenerator {
     world.timeMs += ms;
     do world.run([]);
     while (world.machine.nextDueMs <= world.timeMs);
+    for (const { name } of [...world.machine.overdueHoldParts])
+      if (planHoldOf(name.key) === "pass") world.run([lapseOf(0, name.key)]);
     if (world.node.recover() > 0) this.#note("an overdue ticket or part");
   }
 
@@ -369,6 +379,7 @@ export class PlanGenerator {
     if (!isOpen) this.#recent = this.#recent.filter(({ words }) => words.id !== id);
     const detail = outcome.type === "error" && outcome.detail?.type === "timeInDoubt" ? " in doubt" : "";
     this.#note(`${type === "report" ? operation.step : type}: ${verdict as string}${detail}`);
+    if (type === "admit" && operation.isLease) this.#note(`lease: ${verdict as string}`);
     for (const [name, { refusal }] of Object.entries(rows))
       if (refusal !== null) this.#note(`${name}: ${refusal as string}`);
   }
@@ -411,7 +422,7 @@ export class PlanGenerator {
     );
     if (!this.#has("shared") || world.wasFlushed) return;
     const pool = Number(plain(world.machine.read({ type: "get", database: 0, key: bytes("api:all-pool:{:shared}") })));
-    const reported = [...world.ledgers.values()].reduce((sum, ledger) => sum + ledger.reported, 0);
+    const reported = [...world.ledgers.values()].reduce((sum, ledger) => sum + ledger.reported + ledger.charged, 0);
     invariant(pool === reported, `the shared quota has ${pool} of ${reported} reported tokens`);
   }
 }

@@ -12,7 +12,7 @@ import type { Admit, Report } from "../../src/plans/request.ts";
 import { bytes, plain } from "../bench.ts";
 import { textOf } from "./fields.ts";
 import { type Answer, answerOf } from "./plan-commands.ts";
-import { type BilledPeriod, periodsOf, totalsOf } from "./plan-periods.ts";
+import { type BilledPeriod, periodsOf, totalsOf, unconfirmedOf } from "./plan-periods.ts";
 
 /** What the ledger knows of a pass. All amounts are tokens. */
 interface Entry {
@@ -21,6 +21,9 @@ interface Entry {
   /** The names of the limits that it has had all the time. */
   limits: readonly string[];
   readonly isLate: boolean;
+  readonly isLease: boolean;
+  /** What a lease was charged when it lapsed, and has not been corrected. */
+  charge: number;
   readonly known: number;
   readonly periods: number;
   estimate: number;
@@ -60,6 +63,14 @@ export class Ledger {
     this.#note = note;
   }
 
+  /** False once a change by hand may have removed a charge. */
+  #knowsCharges = true;
+
+  /** The tokens that lapsed leases were charged. */
+  get charged(): number {
+    return sum([...this.#entries.values()].map(({ charge }) => charge));
+  }
+
   /** The tokens of all passes that were not canceled. */
   get reported(): number {
     return sum([...this.#entries.values()].map(({ known, used, isCanceled }) => (isCanceled ? 0 : known + used)));
@@ -88,6 +99,7 @@ export class Ledger {
   accept(machine: CounterMachine, { type }: Operation): void {
     [this.#last, this.boundsDebt, this.granted] = [this.#picture(machine), false, undefined];
     this.#periods++;
+    if (type === "erase" || type === "flush") this.#knowsCharges = false;
     for (const [id, entry] of type === "flush" ? this.#entries : []) {
       // A flush forgets the passes that hold nothing, and the others lose their amounts.
       if (entry.untilMs === 0) this.#entries.delete(id);
@@ -108,6 +120,7 @@ export class Ledger {
     const endsOf = ({ periods }: Picture): string => periods.map(({ endMs }) => endMs).join();
     if (operation?.type === "setPeriod" || operation?.type === "newPeriod") this.#periods++;
     else if (before.periods.some(({ endMs }) => endMs > before.nowMs && endMs <= after.nowMs)) this.#periods++;
+    if (operation?.type === "report" && operation.step === "lapse" && outcome?.type === "ok") this.#lapse(operation);
     const isDecision = (operation?.type === "admit" || operation?.type === "report") && outcome?.type === "array";
     const amounts = isDecision && questionOf(outcome) === undefined ? this.#enter(machine, operation, outcome) : [0];
 
@@ -129,6 +142,16 @@ export class Ledger {
     if (this.boundsDebt) invariant(debt <= this.#overruns, `debt ${debt} exceeds the overruns ${this.#overruns}`);
     if (this.boundsDebt && debt > old.debt) this.#note("debt within the overruns");
     this.#checkPeriods(before, after);
+    const charged = [...this.#entries.values()].filter(({ limits }) => limits.includes("monthly"));
+    const [shown, wanted] = [unconfirmedOf(machine, this.#customer), sum(charged.map(({ charge }) => charge))];
+    invariant(!this.#knowsCharges || shown === wanted, `${shown} are unconfirmed, not ${wanted}`);
+  }
+
+  #lapse({ id }: Report): void {
+    const entry = this.#entries.get(textOf(id)) as Entry;
+    if (entry.untilMs > 0) entry.charge = Math.max(0, entry.estimate - entry.used);
+    entry.untilMs = 0;
+    if (entry.charge > 0) this.#note("a lease is charged");
   }
 
   #checkPeriods(before: Picture, after: Picture): void {
@@ -159,20 +182,27 @@ export class Ledger {
       admittedAtMs: machine.logTimeMs,
       limits: Object.keys(answer.rows),
       isLate: request.type === "report",
+      isLease: request.type === "admit" && request.isLease === true,
+      charge: 0,
       known: tokens?.known ?? 0,
       periods: this.#periods,
       ...{ estimate: 0, flushed: 0, used: 0, untilMs: 0, hasEnded: false, isCanceled: false },
     };
     this.#entries.set(id, entry);
-    if (entry.untilMs <= machine.logTimeMs) entry.estimate = 0;
+    if (entry.untilMs <= machine.logTimeMs && !entry.isLease) entry.estimate = 0;
     const more = Math.max(0, (tokens?.used ?? 0) - entry.used);
     const first = known === undefined ? entry.known : 0;
     this.#overruns += Math.max(0, more - Math.max(0, entry.estimate - entry.used)) + (entry.isLate ? first : 0);
     entry.used += more;
     const allowed = Math.max(entry.estimate, entry.flushed, entry.used);
-    const grows = isAllowed && answer.isOpen && (tokens?.estimate ?? 0) > allowed;
+    const grows = isAllowed && answer.isOpen && !(entry.isLease && known) && (tokens?.estimate ?? 0) > allowed;
     if (grows) entry.estimate = tokens?.estimate ?? 0;
-    entry.untilMs = answer.isOpen ? machine.logTimeMs + request.lifetimeMs : 0;
+    entry.untilMs = !answer.isOpen ? 0 : entry.isLease ? Infinity : machine.logTimeMs + request.lifetimeMs;
+    // A lease that was closed has no limits in its answer.
+    if (entry.charge > 0 && request.type === "report" && Object.keys(answer.rows).length > 0) {
+      entry.charge = request.step === "renew" ? Math.max(0, entry.charge - more) : 0;
+      this.#note("a charge is corrected");
+    }
     if (request.type === "admit") this.#checkAdmission(machine, request, entry, answer);
     const isUndone = request.type === "report" && request.step === "cancel" && entry.used === 0 && !entry.hasEnded;
     entry.isCanceled ||= isUndone;

@@ -36,6 +36,14 @@ export function periodsOf(machine: CounterMachine, customer: string, limit: stri
   return [...periods.values()].sort((left, right) => left.endMs - right.endMs);
 }
 
+/** Returns what lapsed leases were charged, in all periods together. */
+export function unconfirmedOf(machine: CounterMachine, customer: string): number {
+  const key = bytes(`api:monthly.unconfirmed:{${customer}}`);
+  const found = plain(machine.read({ type: "windows", database: 0, key, range: allWindows })) as Plain[];
+  const windows = namedResult("keyWindows", found).windows as string[][];
+  return windows.reduce((sum, items) => sum + Number(namedResult("listedWindow", items).used), 0);
+}
+
 export function totalsOf(periods: readonly Totals[]): Totals {
   const sum = (part: keyof Totals): number => periods.reduce((all, each) => all + each[part], 0);
   return { included: sum("included"), paid: sum("paid"), debt: sum("debt") };

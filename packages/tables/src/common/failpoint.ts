@@ -10,6 +10,8 @@ export type CounterFailpoint =
   | "admission-ignores-estimates"
   /** A report books its whole total, and not only the increase. */
   | "report-books-total-again"
+  /** A lease that lapses gives back what it has not reported, as other passes do. */
+  | "lapsed-lease-released"
   /** An overdue ticket or part of a shared limit is told that its pass does not exist. */
   | "lost-follow-not-recovered"
   | "snapshot-without-holds"

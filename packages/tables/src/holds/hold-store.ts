@@ -293,6 +293,10 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
   }
 
+  endOf(id: number): HoldEnd {
+    return this.#ends.of(id);
+  }
+
   /** The log time before which an open hold does not end. */
   dueAtMs(id: number): number {
     return this.#ends.timeOf(id);

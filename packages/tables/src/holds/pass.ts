@@ -52,6 +52,8 @@ export interface Pass {
   /** True if it was admitted while Quipu was away, so that it skips rates and slots. */
   readonly isLate: boolean;
   readonly hasShared: boolean;
+  /** True if a client admits from its estimates by itself. It is then charged for them when it lapses. */
+  readonly isLease: boolean;
   /** The number of amounts, at the start of its hold, that keep the period of an allowance from becoming final. */
   readonly allowances: number;
   readonly attributes: readonly Attribute[];
@@ -67,6 +69,7 @@ export const passCodec: Codec<Pass> = codec.struct<Pass>({
   keptUntilMs: varint,
   isLate: flag,
   hasShared: flag,
+  isLease: flag,
   allowances: varint,
   attributes: attributesCodec,
   meters: codec.list(

@@ -68,11 +68,12 @@ const bytesOf = (text: string): Uint8Array => textOutcome(text).value;
 function indexedLimit(prefix: Uint8Array, limit: Limit, isInUse: boolean): BookLimit {
   const { name, meter, per, credit } = limit;
   const head = (text: string): Uint8Array => Uint8Array.of(...prefix, ...bytesOf(text));
-  const { own, paid, debt, refused } = limitSuffixes;
+  const { own, paid, debt, unconfirmed, refused } = limitSuffixes;
   const heads = {
     own: head(name + own),
     paid: head(name + paid),
     debt: head(name + debt),
+    unconfirmed: head(name + unconfirmed),
     refused: head(name + refused),
     credit: head(credit + own),
   };

@@ -9,7 +9,7 @@ export const planLimits = {
   plansMax: 200,
   /** Limits of one plan, and shared ones. A decision reads them all, and its answer lists them. */
   limitsOfPlanMax: 32,
-  /** Names of limits under one prefix, with the retired ones. Each takes up to four rules. */
+  /** Names of limits under one prefix, with the retired ones. Each takes up to six rules. */
   limitsMax: 128,
   /** Meters, and attributes, of one decision. */
   metersMax: 32,
@@ -24,6 +24,8 @@ export const planLimits = {
   lifetimeMaxMs: 86_400_000,
   /** The time for which a lapsed pass can still report, and keeps its period from becoming final. */
   lapsedMs: 86_400_000,
+  /** A lease gets at most one of this many parts of what a limit has left. */
+  leaseParts: 16,
 } as const;
 
 /** The names of plans, limits, meters, attributes and credit. They become parts of keys and of HTTP headers. */
@@ -33,7 +35,13 @@ export const planNamePattern: RegExp = /^[A-Za-z][\w-]{0,31}$/;
 export const sharedTag = "{:shared}";
 
 /** What follows a limit's name in the prefix of each of its counters. */
-export const limitSuffixes = { own: ":", paid: ".paid:", debt: ".debt:", refused: ".refused:" } as const;
+export const limitSuffixes = {
+  own: ":",
+  paid: ".paid:",
+  debt: ".debt:",
+  unconfirmed: ".unconfirmed:",
+  refused: ".refused:",
+} as const;
 
 const limitCodec = codec.struct({
   /** Identifies the limit in open passes. A name whose definition changes gets a new number, and none is used again. */

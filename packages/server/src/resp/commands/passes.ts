@@ -28,6 +28,8 @@ class Options {
   bornAtMs: number | null = null;
   lifetimeMs: number = defaultLifetimeMs;
   step: "renew" | "finish" | "cancel" = "renew";
+  /** LEASE of an admission, or LOCAL of a report. */
+  isOfLease: true | undefined = undefined;
   readonly meters: Amounts[] = [];
   readonly attributes: Attribute[] = [];
   readonly #args: CommandArguments;
@@ -52,6 +54,10 @@ class Options {
     if (option === "finish" || option === "cancel") {
       if (this.step !== "renew") throw new Refusal("ERR give only one of FINISH and CANCEL");
       this.step = option;
+      return 0;
+    }
+    if (option === "lease" || option === "local") {
+      this.isOfLease = true;
       return 0;
     }
     const count = option === "id" || option === "at" || option === "for" ? 1 : 2;
@@ -97,23 +103,25 @@ function lifetimeAt(args: CommandArguments, at: number): number {
   return ms;
 }
 
-const admitOptions = ["use", "estimate", "per", "id", "at", "for"];
-const reportOptions = ["total", "finish", "estimate", "use", "per", "at", "for", "cancel"];
+const admitOptions = ["use", "estimate", "per", "id", "at", "for", "lease"];
+const reportOptions = ["total", "finish", "estimate", "use", "per", "at", "for", "cancel", "local"];
 
 function planAdmit(args: CommandArguments, { database }: PlanContext): Plan {
-  const { id, bornAtMs, lifetimeMs, meters, attributes } = new Options(args, 2, admitOptions);
+  const { id, bornAtMs, lifetimeMs, meters, attributes, isOfLease: isLease } = new Options(args, 2, admitOptions);
+  if (isLease && (id === null || meters.length === 0 || meters.some(({ known }) => known !== null)))
+    throw new Refusal("ERR LEASE needs an ID and an ESTIMATE, and takes no USE");
   const key = keyAt(args, 1);
   return {
-    operation: { type: "admit", database, key, id, meters, attributes, bornAtMs, lifetimeMs },
+    operation: { type: "admit", database, key, id, meters, attributes, bornAtMs, lifetimeMs, isLease },
     format: formatInteger,
   };
 }
 
 function planReport(args: CommandArguments, { database }: PlanContext): Plan {
-  const { step, bornAtMs, lifetimeMs, meters, attributes } = new Options(args, 3, reportOptions);
+  const { step, bornAtMs, lifetimeMs, meters, attributes, isOfLease: isLocal } = new Options(args, 3, reportOptions);
   const [key, id] = [keyAt(args, 1), args[2] as Uint8Array];
   return {
-    operation: { type: "report", database, key, id, step, meters, attributes, bornAtMs, lifetimeMs },
+    operation: { type: "report", database, key, id, step, meters, attributes, bornAtMs, lifetimeMs, isLocal },
     format: formatInteger,
   };
 }
@@ -127,7 +135,7 @@ export const passCommands: readonly OperationCommand[] = operationRows("quipu", 
   {
     ...ofPlan,
     name: "q.admit",
-    syntax: `key [ID id] ${timeSyntax} ${amountSyntax} ${perSyntax}`,
+    syntax: `key [ID id] [LEASE] ${timeSyntax} ${amountSyntax} ${perSyntax}`,
     flags: ["write", "denyoom", "no_multi"],
     summary: "Admit a request under all limits of its customer's plan, or under none",
     plan: planAdmit,
@@ -135,7 +143,7 @@ export const passCommands: readonly OperationCommand[] = operationRows("quipu", 
   {
     ...ofPlan,
     name: "q.report",
-    syntax: `key id [FINISH | CANCEL] ${timeSyntax} [TOTAL meter count ...] ${amountSyntax} ${perSyntax}`,
+    syntax: `key id [FINISH | CANCEL] [LOCAL] ${timeSyntax} [TOTAL meter count ...] ${amountSyntax} ${perSyntax}`,
     flags: ["write", "no_multi"],
     summary: "Book the total usage of a pass, and renew, grow, finish or cancel it",
     plan: planReport,

@@ -1,0 +1,68 @@
+/** Measures what one customer has recently used: in the present second, and in the one before. */
+import type { Pairs } from "../passes/decision.ts";
+import { amountMax, metersMax } from "../passes/input.ts";
+
+const intervalMs = 1_000;
+/** A burst is taken to have lasted at least this long, so that a few requests at once don't look like a flood. */
+const burstMs = 100;
+
+interface Tally {
+  readonly meter: string;
+  present: number;
+  last: number;
+}
+
+export class Demand {
+  readonly #requests: Tally = { meter: "", present: 0, last: 0 };
+  #tallies: Tally[] = [];
+  #sinceMs: number;
+  #isFirst = true;
+
+  constructor(nowMs: number) {
+    this.#sinceMs = nowMs;
+  }
+
+  add(amounts: Pairs, requests: number, nowMs: number): void {
+    this.#roll(nowMs);
+    this.#requests.present += requests;
+    for (let at = 0; at < amounts.length; at += 2) {
+      const meter = amounts[at] as string;
+      const amount = amounts[at + 1] as number;
+      const tally = this.#tallies.find((each) => each.meter === meter);
+      if (tally !== undefined) tally.present += amount;
+      else if (this.#tallies.length < metersMax) this.#tallies.push({ meter, present: amount, last: 0 });
+    }
+  }
+
+  /** True if either second has at least this many requests. */
+  isAbove(nowMs: number, requests: number): boolean {
+    this.#roll(nowMs);
+    return Math.max(this.#requests.present, this.#requests.last) >= requests;
+  }
+
+  /** True if a whole second has passed with fewer requests than this. */
+  isQuiet(nowMs: number, requests: number): boolean {
+    return !this.isAbove(nowMs, requests) && !this.#isFirst;
+  }
+
+  /** Returns what the customer would use in this time, at the higher of the two rates. */
+  during(ms: number, nowMs: number): { readonly requests: number; readonly amounts: ReadonlyMap<string, number> } {
+    this.#roll(nowMs);
+    const elapsedMs = Math.max(burstMs, nowMs - this.#sinceMs);
+    const of = ({ present, last }: Tally): number =>
+      Math.min(amountMax, ms * Math.max(present / elapsedMs, last / intervalMs));
+    return { requests: of(this.#requests), amounts: new Map(this.#tallies.map((each) => [each.meter, of(each)])) };
+  }
+
+  #roll(nowMs: number): void {
+    const elapsedMs = nowMs - this.#sinceMs;
+    if (elapsedMs < intervalMs) return;
+    for (const tally of [this.#requests, ...this.#tallies]) {
+      tally.last = elapsedMs < 2 * intervalMs ? tally.present : 0;
+      tally.present = 0;
+    }
+    this.#tallies = this.#tallies.filter(({ last }) => last > 0);
+    this.#sinceMs = nowMs;
+    this.#isFirst = false;
+  }
+}
