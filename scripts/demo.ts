@@ -38,7 +38,7 @@ const defaultBuyers = 10_000;
 const saleSeats = 500;
 const saleShards = 5;
 const plans = { customers: 1_000, shards: 3 };
-const leases = { clients: 4, perSecond: 1_000, seconds: 14, limit: 32_000, rate: 1_000_000, faults: "all" } as const;
+const leases = { clients: 4, perSecond: 500, seconds: 14, limit: 24_000, rate: 1_000_000, faults: "all" } as const;
 const budgets = { customers: 3_000, shards: 3 };
 const disaster = { articles: 200, shards: 4, saleMs: 20_000 };
 /** Shows the counters that differ, if there are any. */

@@ -15,8 +15,8 @@ test(
       isLocal: true,
       clients: 4,
       perSecond: 200,
-      seconds: 12,
-      limit: 5_000,
+      seconds: 10,
+      limit: 6_500,
       rate: 100_000,
       faults: "all",
     } as const;
@@ -24,6 +24,6 @@ test(
     await arena.close();
     expect(faultsOf(contest, result)).toEqual([]);
     expect(result.waited).toBeLessThan(1);
-    expect(result.admitted).toBeGreaterThan(0);
+    expect(result.unconfirmed).toBeGreaterThan(0);
   },
 );

@@ -5,7 +5,7 @@ import path from "node:path";
 import { DemoResources } from "@quipu/examples/demo";
 import type { Figures, Pace } from "@quipu/examples/leases/load";
 import { LoadProcess } from "@quipu/examples/leases/load-process";
-import { Arena, type Contest, type ContestResult, faultsOf, planOf } from "@quipu/examples/leases/run";
+import { Arena, type Contest, type ContestResult, faultsOf, planOf, warmUpSeconds } from "@quipu/examples/leases/run";
 import { connect } from "quipudb-client";
 import { interleaved } from "../pairs.ts";
 import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
@@ -128,7 +128,7 @@ export async function benchmarkContendedLeases(): Promise<void> {
       `\n### ${usual.clients} clients with ${usual.perSecond} requests a second each, on one customer and three nodes`,
     );
     print(goalHeading);
-    const [limit, rate] = [30_000, 2_000];
+    const [limit, rate] = [45_000, 2_000];
     const { admitted, unconfirmed } = await run("faults:", { limit, faults: "all" });
     const above = Math.max(0, admitted - limit);
     goalRow(
@@ -139,17 +139,10 @@ export async function benchmarkContendedLeases(): Promise<void> {
     );
     const ofQuota = (await run("quota:", { limit })).admitted / limit;
     goalRow("share of a contended quota that is used", percent(ofQuota), "≥ 99 %", ofQuota >= 0.99);
-    const ofRate = (await run("rate:", { rate })).admitted / (rate * (usual.seconds + 1));
+    const ofRate = (await run("rate:", { rate })).admitted / (rate * (warmUpSeconds + usual.seconds + 1));
     goalRow("share of a contended rate that is used", percent(ofRate), "≥ 90 %", ofRate >= 0.9);
-    const [calm, failover] = [await run("calm:", {}), await run("failover:", { faults: "failover" })];
-    // The first requests of each client wait in any case.
-    const waited = Math.max(0, failover.waited - calm.waited) * usual.seconds;
-    goalRow(
-      "further decisions that wait when the leader is killed, of one second's",
-      percent(waited),
-      "≤ 1 %",
-      waited <= 0.01,
-    );
+    const waited = (await run("failover:", { faults: "failover" })).waited * usual.seconds;
+    goalRow("decisions that wait in a failover of a second, of one second's", percent(waited), "≤ 1 %", waited <= 0.01);
     await arena.close();
   } finally {
     resources.dispose();

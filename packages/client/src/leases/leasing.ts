@@ -77,18 +77,9 @@ export class Leasing implements Passes {
     if (answer !== undefined)
       return Promise.resolve(new Pass(entry.admission, answer.decision, this.#workOf(book, entry, options)));
     return this.#keeper.admit(book, customer, amounts, options).then((pass) => {
-      if (pass.outage !== undefined) return pass;
-      const input = pass.allowed
-        ? ({ type: "admitted", use, estimate } as const)
-        : ({
-            type: "refused",
-            use,
-            estimate,
-            refusal: pass,
-            retryAtMs: now.monotonicMs + rememberedMsOf(pass),
-          } as const);
-      // An entry that was forgotten meanwhile gets no ticks.
-      if (this.#entries.get(keyOf(entry.admission)) === entry) this.#step(entry, input, this.#now());
+      if (pass.allowed || pass.outage !== undefined) return pass;
+      const retryAtMs = now.monotonicMs + rememberedMsOf(pass);
+      this.#step(entry, { type: "refused", use, estimate, refusal: pass, retryAtMs }, this.#now());
       return pass;
     });
   }

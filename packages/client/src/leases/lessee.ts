@@ -45,7 +45,6 @@ export interface Amounts {
 export type LeaseInput<Grant, Refusal> =
   /** An application asks. If no effect answers it, the server has to. */
   | ({ readonly type: "request" } & Amounts)
-  | ({ readonly type: "admitted" } & Amounts)
   | ({ readonly type: "refused"; readonly refusal: Refusal; readonly retryAtMs: number } & Amounts)
   /** Work that was admitted from a lease has used more. If no effect takes that, the server has to. */
   | { readonly type: "usage"; readonly totals: Pairs }
@@ -105,10 +104,6 @@ export class Lessee<Grant, Refusal> {
     switch (input.type) {
       case "request":
         return this.#request(input, now);
-      case "admitted":
-        if (input.estimate.length > 0) return nothing;
-        this.#demand.add(input.use, 1, now.monotonicMs);
-        return this.#refill([], now);
       case "refused": {
         const { use, estimate, refusal, retryAtMs } = input;
         this.#refused = { use, estimate, refusal, untilMs: Math.min(retryAtMs, now.monotonicMs + memoryMs) };
@@ -147,14 +142,16 @@ export class Lessee<Grant, Refusal> {
       }
       (effects ??= []).push(finishOf(this.#leases.shift() as Lease<Grant>));
     }
-    const others = effects === undefined ? nothing : this.#refill(effects, now);
     const refused = this.#refused;
     const isRefused =
       refused !== undefined &&
       now.monotonicMs < refused.untilMs &&
       isAtLeast(use, refused.use) &&
       isAtLeast(estimate, refused.estimate);
-    return isRefused ? [{ type: "refuse", refusal: refused.refusal }, ...others] : others;
+    if (isRefused) return [{ type: "refuse", refusal: refused.refusal }, ...(effects ?? nothing)];
+    // It counts before it has an answer, so that a lease does not wait behind a flood of requests.
+    if (estimate.length === 0) this.#demand.add(use, 1, now.monotonicMs);
+    return this.#refill(effects ?? [], now);
   }
 
   #isUsable({ sentAt, usableMs }: Lease<Grant>, now: Moment): boolean {

@@ -15,6 +15,8 @@ export const workerWords: readonly string[] = [
 export class LoadProcess {
   readonly child: ChildProcessByStdio<Writable, Readable, null>;
   admitted = 0;
+  /** The requests without an answer, at its last news. */
+  open = 0;
   readonly #events = new EventEmitter();
   /** Rejects unless the process has ended as it was told to. */
   readonly #ended: Promise<undefined>;
@@ -26,8 +28,9 @@ export class LoadProcess {
     child.stdin.on("error", () => undefined);
     createInterface(child.stdout).on("line", (line) => {
       const news = JSON.parse(line) as News;
-      if ("admitted" in news) this.admitted += news.admitted;
-      else this.#events.emit("news", news);
+      if (!("admitted" in news)) return void this.#events.emit("news", news);
+      this.admitted += news.admitted;
+      this.open = news.open;
     });
     this.#ended = once(child, "close").then(() => {
       if (child.exitCode === 0 || child.killed) return undefined;

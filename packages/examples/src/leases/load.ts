@@ -25,13 +25,14 @@ export interface Figures {
   readonly p99Us: number;
 }
 
-export type News = { readonly admitted: number } | { readonly figures: Figures } | { readonly isReady: true };
+/** `admitted` counts from the last news, and `open` are the requests without an answer. */
+export type News = { readonly admitted: number; readonly open: number } | { readonly figures: Figures } | { readonly isReady: true };
 
 /** Resolves to an object whose `allowed` is true if the request is admitted. */
 export type Decide = (customer: string) => Promise<{ readonly allowed: boolean }>;
 
 /** Timers and replies get their turn after this many decisions. */
-const turnLength = 256;
+export const turnLength = 256;
 const random = new SeededRandom(1);
 
 /** A write to a pipe is synchronous, so the parent learns of all that was admitted before the turn in which this is killed. */
@@ -69,12 +70,12 @@ async function run(decide: Decide, { seconds, perSecond, callers, customers }: P
       await Promise.resolve();
       if (counts.open > open) counts.waited++;
     }
-    if (counts.admitted > 0) tell({ admitted: counts.admitted });
+    tell({ admitted: counts.admitted, open: counts.open });
     counts.admitted = 0;
     if (counts.open >= callers) await new Promise<void>((resolve) => (wake = resolve));
     else await (perSecond === null ? nextTurn() : delay(2));
   }
-  tell({ admitted: counts.admitted });
+  tell({ admitted: counts.admitted, open: 0 });
   const [medianUs, p99Us] = [latencies.percentile(50) / 1_000, latencies.percentile(99) / 1_000];
   return {
     decisions: counts.decisions,

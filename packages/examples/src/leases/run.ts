@@ -4,6 +4,7 @@ import type { Client, PlanDefinition } from "quipudb-client";
 import { Stage } from "../acts.ts";
 import type { DemoResources } from "../demo.ts";
 import { startShardedCluster } from "../sharded-cluster.ts";
+import { turnLength } from "./load.ts";
 import { LoadProcess, workerWords } from "./load-process.ts";
 
 export interface Contest {
@@ -14,6 +15,7 @@ export interface Contest {
   readonly clients: number;
   /** The requests of each client. */
   readonly perSecond: number;
+  /** After the warm-up. */
   readonly seconds: number;
   /** The allowance, in requests. */
   readonly limit: number;
@@ -25,6 +27,8 @@ export interface Contest {
 export interface ContestResult {
   /** What the clients have admitted. */
   readonly admitted: number;
+  /** The most that a killed client may have been granted without telling. */
+  readonly unheard: number;
   readonly billed: number;
   readonly unconfirmed: number;
   readonly records: number;
@@ -35,6 +39,10 @@ export interface ContestResult {
   readonly p99Us: number;
 }
 
+/** Latencies and records count after this time, in which Node.js compiles the code. */
+export const warmUpSeconds = 3;
+/** The other nodes are paused for this long when the leader is killed, so that the failover takes longer. */
+const failoverMs = 1_000;
 /** Longer than a lease lasts. */
 const pauseMs = 6_000;
 
@@ -73,8 +81,10 @@ export class Arena {
     const loads = Array.from({ length: clients }, () => new LoadProcess(words));
     this.#resources.children.push(...loads.map(({ child }) => child));
     await Promise.all(loads.map(({ ready }) => ready));
+    const pace = { seconds, perSecond, callers: 2_000, customers: 1 };
+    await Promise.all(loads.map((load) => load.run({ ...pace, seconds: warmUpSeconds })));
+    const runs = Promise.all(loads.map((load) => load.run(pace)));
     const before = await this.#records();
-    const runs = Promise.all(loads.map((load) => load.run({ seconds, perSecond, callers: 2_000, customers: 1 })));
     const [all, restart] = await Promise.all([
       runs,
       faults === "none" ? undefined : this.#disturb(faults === "all" ? loads : []),
@@ -85,6 +95,7 @@ export class Arena {
     const rows = await api.usage();
     return {
       admitted: sumOf(loads, ({ admitted }) => admitted),
+      unheard: sumOf(loads, ({ child, open }) => (child.killed ? open + turnLength : 0)),
       billed: sumOf(rows, ({ included, paid, debt }) => Number(included + paid + debt)),
       unconfirmed: sumOf(rows, ({ unconfirmed }) => Number(unconfirmed)),
       records: (await this.#records()) - before,
@@ -107,8 +118,11 @@ export class Arena {
     await delay(pauseMs / 3);
     const { name, server } = await this.#stage.leader();
     this.#note(`kill -9 ${name}, the leader`);
-    await server.stop("SIGKILL");
-    await delay((2 * pauseMs) / 3);
+    const followers = this.#stage.cluster.nodes.filter((node) => node.name !== name);
+    for (const follower of followers) follower.server.signal("SIGSTOP");
+    await Promise.all([server.stop("SIGKILL"), delay(failoverMs)]);
+    for (const follower of followers) follower.server.signal("SIGCONT");
+    await delay((2 * pauseMs) / 3 - failoverMs);
     if (paused !== undefined) process.kill(paused.child.pid as number, "SIGCONT");
     return async () => {
       await server.restart();
@@ -134,12 +148,11 @@ function sumOf<Item>(items: readonly Item[], amountOf: (item: Item) => number): 
 }
 
 /** Returns what is wrong with the books after a contest. */
-export function faultsOf({ limit, faults }: Contest, { admitted, billed, unconfirmed }: ContestResult): string[] {
-  const isExact = billed === admitted && unconfirmed === 0;
+export function faultsOf({ limit, faults }: Contest, result: ContestResult): string[] {
+  const { admitted, unheard, billed, unconfirmed } = result;
+  const isRight = billed + unconfirmed >= admitted && billed <= admitted + unheard && (faults === "all" || unconfirmed === 0);
   return [
     ...(admitted > limit || billed + unconfirmed > limit ? [`the limit of ${limit} was passed`] : []),
-    ...(billed + unconfirmed < admitted || (faults !== "all" && !isExact)
-      ? [`${admitted} were admitted, but ${billed} are billed and ${unconfirmed} unconfirmed`]
-      : []),
+    ...(isRight ? [] : [`${admitted} were admitted, but ${billed} are billed and ${unconfirmed} unconfirmed`]),
   ];
 }

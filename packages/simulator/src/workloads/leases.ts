@@ -19,7 +19,7 @@ import { type MixedWorkload, named, numberOf, type ReadState, type WorkloadOptio
 
 const tokensEach = 3;
 /** In requests. */
-const sizes = { perSecond: 500, burst: 1_000, budget: 1_200, pool: 1_500, included: 400, credit: 2_000 } as const;
+const sizes = { perSecond: 500, burst: 1_000, budget: 700, pool: 1_000, included: 300, credit: 2_000 } as const;
 const periodMs = 4_000;
 const keep = 1_000;
 const burstLength = 12;
