@@ -414,7 +414,7 @@ test("support sees a customer's plan, usage, passes and refusals, and changes th
   expect(await cells("Plan free", "k1")).toMatch(/^requests k1 .*0 2 100% in 2\d h$/);
   expect(await cells("Plan free", markup)).toMatch(/ 1 2 50% in 1\d h$/);
   expect(await cells("Plan free", "running")).toBe("running 3 at once 2 3 33%");
-  expect(await cells("This period", "monthly")).toBe("monthly 1000 200 0 200");
+  expect(await cells("This period", "monthly")).toBe("monthly 1000 200 0 0 200");
   expect(await cells("Limits that are not enforced", "trial")).toBe("trial 3");
   expect(await cells("Recent refusals", "requests")).toMatch(/Must wait requests key k1 free 2$/);
   await row(page, "Open passes and holds", "job-7").getByText("pass", { exact: true }).waitFor();
@@ -428,7 +428,7 @@ test("support sees a customer's plan, usage, passes and refusals, and changes th
   await page.getByRole("link", { name: "Plans", exact: true }).click();
   expect(await cells("Shared limits of api:", "provider")).toContain("7697 9000");
   expect(await cells("Unenforced limits of api:", "acme")).toBe("acme trial 3");
-  expect(await cells("Top customers of api:", "acme")).toBe("acme monthly 1000 200 0");
+  expect(await cells("Top customers of api:", "acme")).toBe("acme monthly 1000 200 0 0");
   await row(page, "Top customers of api:", markup).getByRole("link").click();
   await row(page, "This period", "monthly").waitFor();
   expect(await page.locator("main img").count()).toBe(0);
@@ -465,6 +465,28 @@ test("support sees a customer's plan, usage, passes and refusals, and changes th
   await dialog.getByRole("status").getByText("The plan is now pro.").waitFor();
   await closeDialog(page);
   expect(await cells("Plan pro", "monthly")).toContain("3900 5000");
+});
+
+test("support sees what is out on lease, and what a lapsed lease has left unconfirmed", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  const pro = { monthly: { meter: "tokens", included: 5_000, every: "year" } };
+  await admin("Q.PLANS", "APPLY", JSON.stringify({ default: "pro", plans: { pro } }));
+  for (const lease of [
+    "a FOR 1 ESTIMATE tokens 70",
+    "b FOR 600000 ESTIMATE tokens 20",
+    "c FOR 600000 ESTIMATE tokens 5",
+  ])
+    expect(await admin(...`Q.ADMIT api:{acme} LEASE ID ${lease}`.split(" "))).toHaveProperty("0", "ALLOWED");
+  await expect.poll(() => admin("GET", "api:monthly.unconfirmed:{acme}"), { timeout: 30_000 }).toBe("70");
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  await page.getByLabel("Token").fill(await server.add("office", { read: ["api:"] }));
+  await page.keyboard.press("Enter");
+  await page.getByRole("searchbox").fill("acme");
+  await page.keyboard.press("Enter");
+  await page.getByText("Out on lease: 25 of api:monthly:{acme}").waitFor();
+  await row(page, "Open passes and holds", "lapsed lease").getByText("70").waitFor();
+  expect(await row(page, "This period", "monthly").locator('[data-name="unconfirmed"]').innerText()).toBe("70");
 });
 
 test("support gives a customer its first credit, and charges it back when it is used up", async () => {

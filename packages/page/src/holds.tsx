@@ -161,6 +161,7 @@ export function ListedHolds({
     <Section title={title} isWide note={note}>
       <ReadProblem problem={problem} />
       {found?.all.length === 0 && <p class="note">None.</p>}
+      {found !== undefined && lists[0]?.key !== undefined && <OutOnLease holds={found.all} isCut={isCut} />}
       {found !== undefined && found.all.length > 0 && (
         <HoldTable holds={found.all.slice(0, found.limit)} overview={overview} onReleased={released} />
       )}
@@ -168,6 +169,32 @@ export function ListedHolds({
         <ShowMore isReading={isReading} onClick={() => setFactor(10 * factor)} />
       )}
     </Section>
+  );
+}
+
+/** The sum of the leases on each counter. */
+function OutOnLease({
+  holds,
+  isCut,
+}: {
+  readonly holds: readonly OpenHold[];
+  readonly isCut: boolean;
+}): JSX.Element | null {
+  const leases = holds.filter(({ owner }) => owner === "lease");
+  const sums = new Map<string, bigint>();
+  for (const { key, delta } of leases.flatMap(({ amounts }) => amounts.filter(isHeld)))
+    sums.set(key, (sums.get(key) ?? 0n) + BigInt(delta));
+  if (sums.size === 0) return null;
+  return (
+    <p data-name="out on lease">
+      Out on lease{isCut && ", at least"}:{" "}
+      {[...sums].map(([key, sum]) => (
+        <span key={key} class="amount">
+          {integer(String(sum))} <span class="note">of</span>{" "}
+          <CounterName database={leases[0]?.database ?? 0} name={key} />
+        </span>
+      ))}
+    </p>
   );
 }
 

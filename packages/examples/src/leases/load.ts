@@ -26,7 +26,10 @@ export interface Figures {
 }
 
 /** `admitted` counts from the last news, and `open` are the requests without an answer. */
-export type News = { readonly admitted: number; readonly open: number } | { readonly figures: Figures } | { readonly isReady: true };
+export type News =
+  | { readonly admitted: number; readonly open: number }
+  | { readonly figures: Figures }
+  | { readonly isReady: true };
 
 /** Resolves to an object whose `allowed` is true if the request is admitted. */
 export type Decide = (customer: string) => Promise<{ readonly allowed: boolean }>;

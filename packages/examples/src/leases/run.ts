@@ -150,7 +150,8 @@ function sumOf<Item>(items: readonly Item[], amountOf: (item: Item) => number): 
 /** Returns what is wrong with the books after a contest. */
 export function faultsOf({ limit, faults }: Contest, result: ContestResult): string[] {
   const { admitted, unheard, billed, unconfirmed } = result;
-  const isRight = billed + unconfirmed >= admitted && billed <= admitted + unheard && (faults === "all" || unconfirmed === 0);
+  const isRight =
+    billed + unconfirmed >= admitted && billed <= admitted + unheard && (faults === "all" || unconfirmed === 0);
   return [
     ...(admitted > limit || billed + unconfirmed > limit ? [`the limit of ${limit} was passed`] : []),
     ...(isRight ? [] : [`${admitted} were admitted, but ${billed} are billed and ${unconfirmed} unconfirmed`]),
