@@ -4,7 +4,7 @@ export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint, readRetain
 export { Workspace } from "./checkpoint/workspace.ts";
 export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
 export { diskReserveBytes } from "./files/compaction-room.ts";
-export type { Scrubber } from "./files/scrubber.ts";
+export { Scrubber } from "./files/scrubber.ts";
 export { type StoreFailpoint, type StoreSettings, storeSettingsFor } from "./files/settings.ts";
 export { type IncomingFile, type Pins, StateStore } from "./files/state-store.ts";
 export {

@@ -191,7 +191,7 @@ export class CheckpointPublisher {
       const next = "This node will replace it with its own state: keep the node running until then";
       return this.#loop.alarm(`shard ${shard}: checkpoint ${upload} in the datastore is damaged. ${next}`);
     }
-    if (scrubber.isBusy || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
+    if (!scrubber.isFree || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
     const sizes = [...shards.entries()].map(
       ([each, replica]) =>
         (publishedOf(topology.state, each).checkpoints.at(-1)?.bytes ?? 0) +

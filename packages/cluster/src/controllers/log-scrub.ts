@@ -24,27 +24,26 @@ export class LogScrub {
   readonly #options: LogScrubOptions;
   readonly #loop: Controller;
   readonly #closed = new AbortController();
-  #isDue = false;
 
   constructor(options: LogScrubOptions) {
     this.#options = options;
     const { wal, scrubber, clock, onFatal } = options;
     const intervalMs = (): number =>
-      this.#isDue || scrubber.otherDamaged > 0 ? soonMs : scrubber.intervalMsFor(wal.sizeBytes);
+      scrubber.isAwaited || scrubber.otherDamaged > 0 ? soonMs : scrubber.intervalMsFor(wal.sizeBytes);
     this.#loop = new Controller({ clock, onFatal }, { name: "scrub", intervalMs, reconcile: () => this.#reconcile() });
   }
 
   async close(): Promise<void> {
     this.#closed.abort(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#loop.close();
-    this.#options.scrubber.otherDamaged = 0;
+    Object.assign(this.#options.scrubber, { otherDamaged: 0, isAwaited: false });
   }
 
   async #reconcile(): Promise<void> {
     const { wal, scrubber } = this.#options;
     const before = scrubber.otherDamaged;
-    this.#isDue = before === 0 && scrubber.isBusy;
-    if (before === 0 && !this.#isDue) await this.#readFiles();
+    scrubber.isAwaited = before === 0 && scrubber.isBusy;
+    if (before === 0 && !scrubber.isAwaited) await this.#readFiles();
     const damage = wal.retireDamaged();
     scrubber.otherDamaged = damage.length;
     for (let left = before; left > damage.length; left--) scrubber.countRepair();

@@ -357,7 +357,7 @@ export class Compactor {
     if (clock.monotonicMs() >= this.#nextScrubMs) return await this.#beginRound(files);
     const file = files.find(({ name }) => this.#toVerify.has(name));
     if (file === undefined) this.#toVerify.clear();
-    if (file === undefined || (!this.#isUrgent && store.scrubber.isBusy)) return false;
+    if (file === undefined || (!this.#isUrgent && !store.scrubber.isFree)) return false;
     pins.add([file]);
     await this.#verify(file).catch((error: unknown) => {
       if (!isStoreDamage(error)) throw error;

@@ -17,6 +17,8 @@ export type ScrubPace = (bytes: number) => Promise<void>;
 export class Scrubber {
   /** True while one of the node's files is being read. The others wait for their turn. */
   isBusy = false;
+  /** True while the write-ahead log waits for its turn. Its timer could otherwise meet the other files' every time. */
+  isAwaited = false;
   bytesRead = 0;
   filesRepaired = 0;
   /** The number of segments of the write-ahead log, or of checkpoints in a datastore, that are damaged at present. */
@@ -26,6 +28,11 @@ export class Scrubber {
 
   constructor(intervalMsMin: number) {
     this.#intervalMsMin = intervalMsMin;
+  }
+
+  /** True if a file other than the write-ahead log may be read now. */
+  get isFree(): boolean {
+    return !this.isBusy && !this.isAwaited;
   }
 
   /** Returns the time between two rounds over files of this size. */
