@@ -14,6 +14,7 @@ import {
   type Report,
   sharedTag,
 } from "@quipu/state";
+import { WallClock } from "../clock.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { check } from "../failure.ts";
 import { bytesOf, commandText, outcomeText } from "../text.ts";
@@ -359,7 +360,9 @@ export class PassWorkload implements MixedWorkload {
   async checkCopy(ask: AskCopy): Promise<void> {
     for (const customer of this.#customers.slice(-4)) {
       const outcome = await ask(readOf(customer));
-      if (outcome.type !== "error") expectStatement(customer, true)(statementOf(outcome), this.#latestMs);
+      // The copy has the right time, which the cluster's may be an hour behind.
+      const nowMs = Math.max(this.#latestMs, new WallClock(this.#load.scheduler).nowMs());
+      if (outcome.type !== "error") expectStatement(customer, true)(statementOf(outcome), nowMs);
     }
   }
 
