@@ -289,7 +289,7 @@ function HoldTable({
               {duration(nowMs - hold.openedAtMs)}
             </td>
             <td class="number" data-name="expires in">
-              {kindOf(hold) !== "reserve" && duration(hold.expiresAtMs - nowMs)}
+              {kindOf(hold) !== "reserve" && hold.owner !== "lapsed lease" && duration(hold.expiresAtMs - nowMs)}
             </td>
             <td class="number">
               {user !== undefined && cluster !== undefined && kindOf(hold) === undefined && mayRelease(user, hold) && (

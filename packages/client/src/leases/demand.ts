@@ -3,14 +3,15 @@ import type { Pairs } from "../passes/decision.ts";
 import { amountMax, metersMax } from "../passes/input.ts";
 
 const intervalMs = 1_000;
-/** A burst is taken to have lasted at least this long, so that a few requests at once don't look like a flood. */
-const burstMs = 100;
 
 interface Tally {
   readonly meter: string;
   present: number;
   last: number;
 }
+
+/** It never extrapolates, because a crash costs what was leased, and a burst may be over. */
+const perSecond = ({ present, last }: Tally): number => Math.min(amountMax, Math.max(present, last));
 
 export class Demand {
   readonly #requests: Tally = { meter: "", present: 0, last: 0 };
@@ -37,7 +38,7 @@ export class Demand {
   /** True if either second has at least this many requests. */
   isAbove(nowMs: number, requests: number): boolean {
     this.#roll(nowMs);
-    return Math.max(this.#requests.present, this.#requests.last) >= requests;
+    return perSecond(this.#requests) >= requests;
   }
 
   /** True if a whole second has passed with fewer requests than this. */
@@ -45,13 +46,17 @@ export class Demand {
     return !this.isAbove(nowMs, requests) && !this.#isFirst;
   }
 
-  /** Returns what the customer would use in this time, at the higher of the two rates. */
-  during(ms: number, nowMs: number): { readonly requests: number; readonly amounts: ReadonlyMap<string, number> } {
+  /** Returns the requests of a second, and their amounts of these meters. */
+  of(
+    meters: ReadonlySet<string>,
+    nowMs: number,
+  ): { readonly requests: number; readonly amounts: ReadonlyMap<string, number> } {
     this.#roll(nowMs);
-    const elapsedMs = Math.max(burstMs, nowMs - this.#sinceMs);
-    const of = ({ present, last }: Tally): number =>
-      Math.min(amountMax, ms * Math.max(present / elapsedMs, last / intervalMs));
-    return { requests: of(this.#requests), amounts: new Map(this.#tallies.map((each) => [each.meter, of(each)])) };
+    const tallies = this.#tallies.filter(({ meter }) => meters.has(meter));
+    return {
+      requests: perSecond(this.#requests),
+      amounts: new Map(tallies.map((each) => [each.meter, perSecond(each)])),
+    };
   }
 
   #roll(nowMs: number): void {

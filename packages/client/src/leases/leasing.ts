@@ -1,6 +1,6 @@
 /** Runs the lessees of one client: it gives them their inputs, and has the keeper of passes carry out their effects. */
 import type { Clock } from "@quipu/core";
-import type { Admission, Decision, MeterAmounts, Pairs } from "../passes/decision.ts";
+import type { Admission, MeterAmounts, Pairs } from "../passes/decision.ts";
 import { amountPairs, attributePairs, checkCustomer, entriesOf, noPairs } from "../passes/input.ts";
 import { type AdmitOptions, type Book, checkAdmitOptions, type Passes, type PassKeeper } from "../passes/keeper.ts";
 import { Pass } from "../passes/pass.ts";
@@ -8,6 +8,7 @@ import type { UnbookedPass } from "../passes/unbooked.ts";
 import type { ClientPorts } from "../ports.ts";
 import { type Ask, type LeaseInput, leaseMs, Lessee, type Moment } from "./lessee.ts";
 import { LocalWork } from "./local-work.ts";
+import { type Remembered, RememberedDecision } from "./remembered-decision.ts";
 
 /**
  * The most customers that are watched at a time, each for a second or two. It bounds the memory, at about a kilobyte each. A
@@ -18,17 +19,11 @@ const tickMs = 250;
 /** Later, a lease would be of no use. */
 const askTimeoutMs = leaseMs - 1_000;
 
-/** A lease, and the answer that requests get from it. */
-interface Grant {
-  readonly pass: Pass;
-  readonly decision: Decision;
-}
-
 /** A customer with one value of each attribute. */
 interface Entry {
   readonly book: Book;
   readonly admission: Admission;
-  readonly lessee: Lessee<Grant, Pass>;
+  readonly lessee: Lessee<Remembered, Remembered>;
 }
 
 type LeaseClock = Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
@@ -73,13 +68,20 @@ export class Leasing implements Passes {
     const use = amountPairs(amounts, "use");
     const estimate = amountPairs(options.estimate, "estimate");
     const answer = this.#step(entry, { type: "request", use, estimate }, now);
-    if (answer instanceof Pass) return Promise.resolve(answer);
-    if (answer !== undefined)
-      return Promise.resolve(new Pass(entry.admission, answer.decision, this.#workOf(book, entry, options)));
+    if (answer !== undefined) {
+      const work = answer.pass.allowed ? this.#workOf(book, entry, options) : undefined;
+      return Promise.resolve(new Pass(entry.admission, new RememberedDecision(answer, now.monotonicMs), work));
+    }
     return this.#keeper.admit(book, customer, amounts, options).then((pass) => {
-      if (pass.allowed || pass.outage !== undefined) return pass;
-      const retryAtMs = now.monotonicMs + rememberedMsOf(pass);
-      this.#step(entry, { type: "refused", use, estimate, refusal: pass, retryAtMs }, this.#now());
+      // An entry that was forgotten meanwhile gets no ticks.
+      if (pass.outage !== undefined || this.#entries.get(keyOf(entry.admission)) !== entry) return pass;
+      const later = this.#now();
+      if (pass.allowed) this.#step(entry, { type: "admitted", use, estimate }, later);
+      else {
+        const refusal = { pass, atMs: later.monotonicMs };
+        const retryAtMs = now.monotonicMs + rememberedMsOf(pass);
+        this.#step(entry, { type: "refused", use, estimate, refusal, retryAtMs }, later);
+      }
       return pass;
     });
   }
@@ -94,7 +96,7 @@ export class Leasing implements Passes {
     const known = this.#entries.get(key);
     if (known !== undefined || this.#entries.size >= watchedMax) return known;
     const admission = { prefix, customer, per, id: "", atMs: 0, forMs: leaseMs, use: noPairs, estimate: noPairs };
-    const entry = { book, admission, lessee: new Lessee<Grant, Pass>(now, this.#failpoint) };
+    const entry = { book, admission, lessee: new Lessee<Remembered, Remembered>(now, this.#failpoint) };
     this.#entries.set(key, entry);
     this.#startTimer();
     return entry;
@@ -113,8 +115,8 @@ export class Leasing implements Passes {
   }
 
   /** Returns the lease that has taken the input's amounts, or the refusal that answers it. */
-  #step(entry: Entry, input: LeaseInput<Grant, Pass>, now: Moment): Grant | Pass | undefined {
-    let answer: Grant | Pass | undefined;
+  #step(entry: Entry, input: LeaseInput<Remembered, Remembered>, now: Moment): Remembered | undefined {
+    let answer: Remembered | undefined;
     for (const effect of entry.lessee.step(input, now)) {
       if (effect.type === "spend") answer = effect.grant;
       else if (effect.type === "refuse") answer = effect.refusal;
@@ -140,15 +142,8 @@ export class Leasing implements Passes {
       if (pass?.allowed !== true || limits === undefined)
         return void this.#step(entry, { type: "denied", ask, limits }, this.#now());
       if (this.#isClosed) return pass.finishWith(noPairs);
-      const decision = {
-        verdict: pass.verdict,
-        plan: pass.plan,
-        limits: pass.limits,
-        isOpen: false,
-        retryAfterMs: null,
-        isRepeated: false,
-      };
-      this.#step(entry, { type: "granted", ask, grant: { pass, decision }, limits }, this.#now());
+      const now = this.#now();
+      this.#step(entry, { type: "granted", ask, grant: { pass, atMs: now.monotonicMs }, limits }, now);
     };
     // The requests themselves meet any error, when they go to the server.
     this.#keeper.admit(entry.book, customer, {}, options).then(answered, () => answered(undefined));

@@ -3,12 +3,13 @@
  * It is a step function: time is an input, and the caller does the I/O. `Grant` and `Refusal` are the caller's own values.
  */
 import type { LeasedLimit, Pairs } from "../passes/decision.ts";
+import { amountMax } from "../passes/input.ts";
 import type { ClientPorts } from "../ports.ts";
 import { Demand } from "./demand.ts";
 
 /** The lifetime of a lease on the server. */
 export const leaseMs = 5_000;
-/** Each lease is for about this much use, and is in use for no longer. */
+/** Each lease is for about a second of use, and is in use for no longer. */
 const useMs = 1_000;
 /** One is in use, and the others last through a failover. */
 const leasesMax = 3;
@@ -45,6 +46,7 @@ export interface Amounts {
 export type LeaseInput<Grant, Refusal> =
   /** An application asks. If no effect answers it, the server has to. */
   | ({ readonly type: "request" } & Amounts)
+  | ({ readonly type: "admitted" } & Amounts)
   | ({ readonly type: "refused"; readonly refusal: Refusal; readonly retryAtMs: number } & Amounts)
   /** Work that was admitted from a lease has used more. If no effect takes that, the server has to. */
   | { readonly type: "usage"; readonly totals: Pairs }
@@ -68,7 +70,7 @@ interface Share {
 }
 
 interface Lease<Grant> {
-  readonly shares: Share[];
+  readonly shares: readonly Share[];
   readonly sentAt: Moment;
   readonly usableMs: number;
   readonly grant: Grant;
@@ -84,6 +86,8 @@ export class Lessee<Grant, Refusal> {
   readonly #demand: Demand;
   /** The oldest first, which is the one in use. */
   readonly #leases: Lease<Grant>[] = [];
+  /** The meters that the server has accepted. Any other would make the request for a lease fail. */
+  readonly #meters = new Set<string>();
   #asked = 0;
   #pausedUntilMs = -Infinity;
   #known: { readonly limits: readonly LeasedLimit[]; readonly untilMs: number } | undefined = undefined;
@@ -104,6 +108,9 @@ export class Lessee<Grant, Refusal> {
     switch (input.type) {
       case "request":
         return this.#request(input, now);
+      case "admitted":
+        for (let at = 0; at < input.use.length; at += 2) this.#meters.add(input.use[at] as string);
+        return this.#refill([], now);
       case "refused": {
         const { use, estimate, refusal, retryAtMs } = input;
         this.#refused = { use, estimate, refusal, untilMs: Math.min(retryAtMs, now.monotonicMs + memoryMs) };
@@ -112,7 +119,7 @@ export class Lessee<Grant, Refusal> {
       case "usage": {
         const [lease] = this.#leases;
         this.#demand.add(input.totals, 0, now.monotonicMs);
-        return lease === undefined ? nothing : spend(lease, input.totals);
+        return lease !== undefined && takes(lease, input.totals) ? spend(lease, input.totals) : nothing;
       }
       case "granted":
         return this.#granted(input, now);
@@ -181,7 +188,9 @@ export class Lessee<Grant, Refusal> {
 
   #answered(limits: readonly LeasedLimit[] | undefined, now: Moment): void {
     this.#asked--;
-    if (limits !== undefined) this.#known = { limits, untilMs: now.monotonicMs + 2 * memoryMs };
+    if (limits === undefined) return this.#meters.clear();
+    this.#known = { limits, untilMs: now.monotonicMs + 2 * memoryMs };
+    for (const { meter } of limits) this.#meters.add(meter);
   }
 
   #pause(untilMs: number): void {
@@ -202,7 +211,8 @@ export class Lessee<Grant, Refusal> {
   /** Adds the requests for the leases that are missing. Without knowing what is left, it asks for one at a time. */
   #refill(effects: LeaseEffect<Grant, Refusal>[], now: Moment): readonly LeaseEffect<Grant, Refusal>[] {
     const nowMs = now.monotonicMs;
-    if (nowMs < this.#pausedUntilMs || !this.#demand.isAbove(nowMs, 2 * requestsMin)) return effects;
+    if (nowMs < this.#pausedUntilMs || this.#meters.size === 0 || !this.#demand.isAbove(nowMs, 2 * requestsMin))
+      return effects;
     const limits = this.#known !== undefined && nowMs < this.#known.untilMs ? this.#known.limits : undefined;
     const missing = Math.min(leasesMax - this.#leases.length, limits === undefined ? 1 : leasesMax) - this.#asked;
     if (missing <= 0) return effects;
@@ -217,7 +227,7 @@ export class Lessee<Grant, Refusal> {
 
   /** Returns the amounts of one lease, or undefined if too little is left for one. */
   #estimateUnder(limits: readonly LeasedLimit[], nowMs: number): Pairs | undefined {
-    const { requests, amounts } = this.#demand.during(useMs, nowMs);
+    const { requests, amounts } = this.#demand.of(this.#meters, nowMs);
     let share = 1;
     for (const { kind, meter, left, credit } of limits) {
       const room = left === null ? Infinity : (Number(left) + Number(credit ?? 0)) / partsOfLeft;
@@ -245,13 +255,19 @@ function fitOf({ shares }: Lease<unknown>, use: Pairs): "fits" | "spent" | "neve
   return named < use.length ? "never" : isSpent ? "spent" : "fits";
 }
 
+/** True if the lease can report this usage too. */
+function takes({ shares }: Lease<unknown>, totals: Pairs): boolean {
+  for (let at = 0; at < totals.length; at += 2) {
+    const share = shares.find(({ meter }) => meter === totals[at]);
+    if (share === undefined || share.used + (totals[at + 1] as number) > amountMax) return false;
+  }
+  return true;
+}
+
 function spend<Grant>({ shares, spending }: Lease<Grant>, amounts: Pairs): Lease<Grant>["spending"] {
-  for (let at = 0; at < amounts.length; at += 2) {
-    const meter = amounts[at] as string;
-    const amount = amounts[at + 1] as number;
-    const share = shares.find((each) => each.meter === meter);
-    if (share === undefined) shares.push({ meter, size: 0, used: amount });
-    else share.used += amount;
+  for (const share of shares) {
+    const at = amounts.indexOf(share.meter);
+    if (at >= 0) share.used += amounts[at + 1] as number;
   }
   return spending;
 }

@@ -99,6 +99,9 @@ const idStartLength = 16;
 /** What plans ask of those who look after their passes. */
 export type Passes = Pick<PassKeeper, "admit" | "end" | "resend">;
 
+/** Begins the id of a request that was admitted from a lease. */
+const localMark = "~leased~";
+
 export class PassKeeper implements JobOwner {
   readonly #ports: PassPorts;
   /**
@@ -225,6 +228,8 @@ export class PassKeeper implements JobOwner {
   /** Ends a pass that this client does not look after. */
   end(book: Book, customer: string, id: string, ending: "FINISH" | "CANCEL", totals: MeterAmounts): Promise<void> {
     checkId(id);
+    if (ending === "CANCEL" && id.startsWith(localMark))
+      throw invalid("this request was admitted from a lease, so it cannot be canceled: admit it without local");
     const admission = this.#admissionOf(book, customer, {}, { id }, this.#ports.clock.monotonicMs());
     return this.#conclude({
       admission,
@@ -364,7 +369,8 @@ export class PassKeeper implements JobOwner {
 
   /** Returns a job for the further usage of a request that was admitted from a lease. */
   localJob(book: Book, admission: Admission, options: AdmitOptions): Job {
-    const own = { ...this.renamed(admission), forMs: options.forMs ?? defaults.forMs, kind: "LOCAL" } as const;
+    const named = this.renamed(admission);
+    const own = { ...named, id: localMark + named.id, forMs: options.forMs ?? defaults.forMs, kind: "LOCAL" } as const;
     return new Job(this, own, careOf(book, options), "unsent", this.#ports.clock.monotonicMs());
   }
 

@@ -172,11 +172,11 @@ export class Pass implements AsyncDisposable {
     return this.#decision.leasedLimits;
   }
 
-  /** @internal Finishes a lease. */
+  /** @internal Finishes a lease. One without usage is canceled, so that it starts no window. */
   finishWith(totals: Pairs): void {
     const job = this.#job as Work;
     for (let at = 0; at < totals.length; at += 2) job.use(totals[at] as string, totals[at + 1] as number);
-    job.endUnheard("FINISH");
+    job.endUnheard(totals.some((each) => typeof each === "number" && each > 0) ? "FINISH" : "CANCEL");
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -4,7 +4,14 @@
  * customer is blocked. No limit may be passed, and once all clients have closed, the books equal what was admitted.
  */
 import { type PlanDefinition, type PlansFile, QuipuError } from "@quipu/core";
-import { allWindows, type CounterMachine, type ReadOperation, sharedTag } from "@quipu/state";
+import {
+  allWindows,
+  type CounterMachine,
+  isTimeInDoubt,
+  type OutcomeValue,
+  type ReadOperation,
+  sharedTag,
+} from "@quipu/state";
 import { type Client, connect, type Plans } from "quipudb-client";
 import { leaseMs } from "quipudb-client/internal";
 import type { LoadOptions } from "../cluster/load.ts";
@@ -262,8 +269,10 @@ export class LeaseWorkload implements MixedWorkload {
   checkState(read: ReadState, machines: readonly CounterMachine[]): void {
     const nowMs = Math.max(...machines.map(({ logTimeMs }) => logTimeMs));
     for (const team of this.#teams.filter(({ sinceMs }) => nowMs - sinceMs < rememberedMs)) {
-      const budgets = team.customers.map((customer) =>
-        this.#checkBooks(team, customer, statementOf(read(readOf(team, customer)))),
+      const outcomes = team.customers.map((customer) => read(readOf(team, customer)));
+      if (outcomes.some(isTimeInDoubt)) continue;
+      const budgets = team.customers.map((customer, at) =>
+        this.#checkBooks(team, customer, statementOf(outcomes[at] as OutcomeValue)),
       );
       if (team.prefix !== leasePrefixes[0]) continue;
       const pool = numberOf(read({ type: "get", ...named(`${team.prefix}pool:${sharedTag}:${team.name}`) }));

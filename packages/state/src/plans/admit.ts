@@ -8,7 +8,7 @@ import type { BookLimit, BookPlan } from "@quipu/tables/rules/book";
 import { type Account, lacksPlan, type Reading } from "./account.ts";
 import { type Gauge, gaugesOfPass, gaugesOfPlan } from "./gauge.ts";
 import { askShared, refusalOfTicket, withHead } from "./head.ts";
-import { type Admit, type Demand, isSame, named, refusalOfMissing, refusalOfRequest } from "./request.ts";
+import { type Admit, type Demand, isSame, named, refusalOfMissing, refusalOfRequest, type Report } from "./request.ts";
 import {
   endedPass,
   findPass,
@@ -67,16 +67,15 @@ export function admit(account: Account, operation: Admit): OutcomeValue {
 /** Returns the error if a request with an unknown id cannot become a pass. */
 export function refusalOfNew(
   account: Account,
-  { attributes, bornAtMs, shared }: Pick<Admit, "attributes" | "bornAtMs" | "shared">,
+  { attributes, bornAtMs, shared, isLocal }: Pick<Report, "attributes" | "bornAtMs" | "shared" | "isLocal">,
 ): OutcomeValue | undefined {
   const { state, book, plan } = account;
   if (plan === undefined) return lacksPlan(account);
-  return (
-    refusalOfMissing(book, plan, attributes) ??
-    refusalOfMissing(book, book.shared, attributes) ??
-    refusalOfAge(state, bornAtMs) ??
-    refusalOfTicket(state, shared)
-  );
+  // A lease has admitted that request, under a plan that may have needed fewer attributes.
+  const missing = isLocal
+    ? undefined
+    : (refusalOfMissing(book, plan, attributes) ?? refusalOfMissing(book, book.shared, attributes));
+  return missing ?? refusalOfAge(state, bornAtMs) ?? refusalOfTicket(state, shared);
 }
 
 function passMeterOf({ name, known, estimate }: Demand): PassMeter {

@@ -129,7 +129,8 @@ export function limitItems(account: Account, gauge: Gauge): OutcomeValue[] {
     limit.nameOutcome,
     integerOrNil(terms.size),
     integerOrNil(terms.size === null ? null : Math.max(0, terms.size - counter.value - counter.held - holding)),
-    integerOrNil(untilResetMs(account, gauge)),
+    // A repeated request for a lease must not be told that it lasts into the next window.
+    account.isForLease && gauge.leftBehind >= 0 ? zero : integerOrNil(untilResetMs(account, gauge)),
     integerOrNil(windowMsOf(gauge)),
     integerOrNil(creditLeft(gauge, gauge.beyond)),
     verdict === "ALLOWED" ? nil : verdictOutcomes[verdict],

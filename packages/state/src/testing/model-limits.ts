@@ -202,7 +202,7 @@ export class ModelLimit {
   }
 
   /** Returns the items of `decidedLimit`. */
-  row(refusal: Refusal | undefined): Expected[] {
+  row(refusal: Refusal | undefined, hasEnded: boolean = false): Expected[] {
     const { limit, terms } = this;
     const shown = (amount: bigint | number | undefined): Expected =>
       amount === undefined || amount > unlimited / 2n ? nil : integer(amount);
@@ -210,7 +210,7 @@ export class ModelLimit {
       text(limit.name),
       shown(terms.size),
       shown(most(0n, terms.size - this.used() - this.held)),
-      shown(this.resetMs),
+      shown(hasEnded ? 0 : this.resetMs),
       shown(this.#windowMs),
       shown(terms.usesCredit ? most(0n, this.#spendable - this.beyond(this.held)) : undefined),
       refusal === undefined ? nil : text(refusal.verdict),

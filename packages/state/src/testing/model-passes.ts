@@ -70,7 +70,8 @@ function limitsOfNew(state: ModelState, customer: Customer, request: Request): M
   const limits = [customer, sharedOf(state, customer)].flatMap((each) =>
     limitsOfPlan(state, each, attributesOf(request)),
   );
-  if (limits.length < customer.plan.terms.length + customer.book.shared.length) return "INVALID_ARGUMENT";
+  const needsAll = request.type === "admit" || request.isLocal !== true;
+  if (needsAll && limits.length < customer.plan.terms.length + customer.book.shared.length) return "INVALID_ARGUMENT";
   return refusalOfAge(state, request) ?? limits;
 }
 
@@ -109,6 +110,7 @@ function decision(
   isOpen: boolean,
   refusals: Refusals = new Map(),
   isLease: boolean = false,
+  hasEnded: (limit: ModelLimit) => boolean = () => false,
 ): Expected {
   const all = refusing(refusals, isLease);
   const forLease = ({ limit }: ModelLimit): Expected[] => (isLease ? [text(limit.meter), text(limit.kind)] : []);
@@ -118,7 +120,7 @@ function decision(
     customer.plan === undefined ? nil : text(customer.plan.name),
     integer(Number(isOpen)),
     verdict === "WAIT" ? integer(Math.max(...all.map((each) => ("retryMs" in each ? each.retryMs : 0)))) : nil,
-    ...limits.map((each) => array(...each.row(refusals.get(each)), ...forLease(each))),
+    ...limits.map((each) => array(...each.row(refusals.get(each), hasEnded(each)), ...forLease(each))),
   );
 }
 
@@ -181,7 +183,8 @@ function admitAgain(state: ModelState, customer: Customer, request: Request, pas
     differ(pass.first, amountsOf(request, "estimate")) ||
     [...pass.attributes].some(([name, value]) => attributesOf(request).get(name) !== value);
   if ((isOther && !pass.isLate) || pass.isLease !== isLease(request)) return error("IDEMPOTENCY_MISMATCH");
-  return decision(customer, limitsOfPass(state, pass), pass.state === "open", new Map(), pass.isLease);
+  const hasEnded = (each: ModelLimit): boolean => pass.isLease && leftBehind(each, holdOf(state, pass)) !== undefined;
+  return decision(customer, limitsOfPass(state, pass), pass.state === "open", new Map(), pass.isLease, hasEnded);
 }
 
 /** Books the known amounts, and on rates the estimates too. Late usage skips rates. */
