@@ -16,7 +16,7 @@
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { constants, setPriority, tmpdir } from "node:os";
+import { availableParallelism, constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
 import { deepFiles, isCore, testFiles } from "./test/plan.ts";
@@ -147,8 +147,10 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   const files = deepFiles(root).filter(isCore);
   const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
   const searchPath = longTermPath();
+  // Slow tests wait a fifth of their time, which a further worker uses.
+  const workers = `--maxWorkers=${availableParallelism() + 1}`;
   return [
-    [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1", searchPath }],
+    [{ args: ["--project=slow", workers, ...otherSlowFiles], effort: "0.1", searchPath }],
     [
       { args: ["--project=processes", ...files] },
       { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true, searchPath },
