@@ -1,6 +1,7 @@
 /** Interfaces for everything impure that the client uses, so that tests can control it. */
 import type { Clock, Random } from "@quipu/core";
 import type { Endpoint } from "./endpoints.ts";
+import type { LeaseFailpoint } from "./leases/lessee.ts";
 
 /** Events of a socket. `closed` is called exactly once, last, even if the connection was never established. */
 export interface SocketEvents {
@@ -38,5 +39,5 @@ export interface ClientPorts {
   /** Returns a UUID for a hold, or for its settlement. Default: a random one. */
   readonly uniqueId?: () => string;
   /** A deliberate bug, which only the simulator switches on. */
-  readonly failpoint?: "client-stops-late" | undefined;
+  readonly failpoint?: LeaseFailpoint | undefined;
 }

@@ -164,9 +164,9 @@ test("the invoice waits for a stream that runs over the end of the customer's mo
   await quipu.clock.advanceTo("2027-02-16T22:59:59Z");
   const stream = await start("100 wait 50");
   await quipu.clock.advance(2_000);
-  expect(await invoice()).toBe(`${row},100,0,0,open`);
+  expect(await invoice()).toBe(`${row},100,0,0,0,open`);
   resume();
   await stream.text();
-  await vi.waitFor(async () => expect(await invoice()).toBe(`${row},150,0,0,final`), waitMsMax);
+  await vi.waitFor(async () => expect(await invoice()).toBe(`${row},150,0,0,0,final`), waitMsMax);
   expect((await call("/invoices/soon")).status).toBe(400);
 });

@@ -5,8 +5,7 @@ import { amountPairs, attributePairs, checkCustomer, entriesOf, noPairs } from "
 import { type AdmitOptions, type Book, checkAdmitOptions, type Passes, type PassKeeper } from "../passes/keeper.ts";
 import { Pass } from "../passes/pass.ts";
 import type { UnbookedPass } from "../passes/unbooked.ts";
-import type { ClientPorts } from "../ports.ts";
-import { type Ask, type LeaseInput, leaseMs, Lessee, type Moment } from "./lessee.ts";
+import { type Ask, type LeaseFailpoint, type LeaseInput, leaseMs, Lessee, type Moment } from "./lessee.ts";
 import { LocalWork } from "./local-work.ts";
 import { type Remembered, RememberedDecision } from "./remembered-decision.ts";
 
@@ -31,14 +30,14 @@ type LeaseClock = Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
 export class Leasing implements Passes {
   readonly #keeper: PassKeeper;
   readonly #clock: LeaseClock;
-  readonly #failpoint: ClientPorts["failpoint"];
+  readonly #failpoint: LeaseFailpoint | undefined;
   readonly #entries = new Map<string, Entry>();
   /** The work that has had usage since the last tick, and since the one before. */
   #working: readonly [LocalWork[], LocalWork[]] = [[], []];
   #cancelTimer: (() => void) | undefined = undefined;
   #isClosed = false;
 
-  constructor(keeper: PassKeeper, clock: LeaseClock, failpoint?: ClientPorts["failpoint"]) {
+  constructor(keeper: PassKeeper, clock: LeaseClock, failpoint?: LeaseFailpoint) {
     this.#keeper = keeper;
     this.#clock = clock;
     this.#failpoint = failpoint;

@@ -4,7 +4,6 @@
  */
 import type { LeasedLimit, Pairs } from "../passes/decision.ts";
 import { amountMax } from "../passes/input.ts";
-import type { ClientPorts } from "../ports.ts";
 import { Demand } from "./demand.ts";
 
 /** The lifetime of a lease on the server. */
@@ -23,6 +22,8 @@ const partsOfLeft = 20;
 /** For this long, the client relies on what was left, and on a refusal. */
 const memoryMs = 1_000;
 const deniedPauseMs = 250;
+
+export type LeaseFailpoint = "client-stops-late";
 
 /** Only the wall clock notices that the machine was suspended, and only the monotonic one cannot be set back. */
 export interface Moment {
@@ -82,7 +83,7 @@ interface Lease<Grant> {
 const nothing: readonly never[] = [];
 
 export class Lessee<Grant, Refusal> {
-  readonly #failpoint: ClientPorts["failpoint"];
+  readonly #failpoint: LeaseFailpoint | undefined;
   readonly #demand: Demand;
   /** The oldest first, which is the one in use. */
   readonly #leases: Lease<Grant>[] = [];
@@ -93,7 +94,7 @@ export class Lessee<Grant, Refusal> {
   #known: { readonly limits: readonly LeasedLimit[]; readonly untilMs: number } | undefined = undefined;
   #refused: (Amounts & { readonly refusal: Refusal; readonly untilMs: number }) | undefined = undefined;
 
-  constructor(now: Moment, failpoint?: ClientPorts["failpoint"]) {
+  constructor(now: Moment, failpoint?: LeaseFailpoint) {
     this.#demand = new Demand(now.monotonicMs);
     this.#failpoint = failpoint;
   }

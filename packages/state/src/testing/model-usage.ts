@@ -98,7 +98,9 @@ export function amountOf(key: string, portions: readonly ModelPortion[]): ModelA
 /** Returns an amount that is held of a limit in the period of its pass. It starts a window. */
 export function portionOf(of: ModelLimit, delta: bigint, part: string = ""): ModelPortion {
   if (of.state.windowEndMs(of.customer.database, of.keyOf()) !== undefined) begin(of);
-  return { delta, born: of.part(part)?.born ?? null, serial: of.state.nextSerial(), windowEndMs: of.part()?.endMs };
+  // What is held of a rate outlasts its counter.
+  const born = of.limit.kind === "rate" ? null : (of.part(part)?.born ?? null);
+  return { delta, born, serial: of.state.nextSerial(), windowEndMs: of.part()?.endMs };
 }
 
 /** Stores the hold of a pass or of a reserve. */
