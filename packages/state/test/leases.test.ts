@@ -87,3 +87,13 @@ test("a lease counts for the window that gave it, also if it lapses or reports i
   bench.end("lease", 0);
   expect(leftOf(bench)).toEqual([1_590]);
 });
+
+test("a report that comes after a lease was closed leaves its charge on the shared limits too", () => {
+  const total = { meter, max: 1_600 };
+  const bench = benchOf({ total }, { pool: total });
+  lease(bench, 100);
+  wait(bench, 6_000);
+  wait(bench, dayMs);
+  bench.end("lease", 0);
+  expect([leftOf(bench), leftOf(bench, ":shared")]).toEqual([[1_500], [1_500]]);
+});

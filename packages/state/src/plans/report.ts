@@ -53,7 +53,9 @@ function lapse(account: Account, name: Uint8Array, stored: StoredPass | undefine
   const keptMs = pass.state === "open" ? planLimits.lapsedMs : remainingMsOf(account, gauges);
   const isReleased = failpoint === "lapsed-lease-released";
   const meters = isReleased ? pass.meters.map((meter) => ({ ...meter, estimate: 0 })) : pass.meters;
-  const next = { ...pass, state: keptMs > 0 ? "lapsed" : "finished", revision: pass.revision + 1, meters } as const;
+  // The shared limits must not follow a closed lease, which they would take for a report that corrects its charge.
+  const stage = keptMs > 0 ? ({ state: "lapsed" } as const) : ({ state: "finished", hasShared: false } as const);
+  const next = { ...pass, ...stage, revision: pass.revision + 1, meters };
   if (pass.state === "open") bookChange(account, gauges, pass, next);
   storePass(account, { name, user, end: endAt(logTimeMs + keptMs), spread: null, replaced: id }, gauges, next);
   return ok;
