@@ -237,7 +237,8 @@ export class PlanGenerator {
       return grant(`api:coins:{${customer}}`, `grant-${++this.#count}`, 5, this.world.timeMs + dayMs);
     const key = `api:credit:{${customer}}`;
     if (!this.#has("endingGrants")) return grant(key, `grant-${++this.#count}`, this.#tokens(5, 60), null);
-    const id = `grant-${this.#random.below(25)}`;
+    // The model does not know when a grant is forgotten, which is 180 days after its end at the earliest.
+    const id = `grant-${this.#random.below(25)}-${Math.floor(this.world.timeMs / (150 * dayMs))}`;
     if (this.#chance(25)) {
       const isChargeback = this.#has("changes") && this.#chance(50);
       return revoke(key, id, isChargeback);

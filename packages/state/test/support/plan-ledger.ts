@@ -148,7 +148,9 @@ export class Ledger {
   }
 
   #lapse({ id }: Report): void {
-    const entry = this.#entries.get(textOf(id)) as Entry;
+    const entry = this.#entries.get(textOf(id));
+    // A flush has removed it.
+    if (entry === undefined) return;
     if (entry.untilMs > 0) entry.charge = Math.max(0, entry.estimate - entry.used);
     entry.untilMs = 0;
     if (entry.charge > 0) this.#note("a lease is charged");
