@@ -447,7 +447,8 @@ export class ClusterNode {
 
   /** Resolves when other nodes lead this node's groups, or cannot take them. */
   async handOver(): Promise<void> {
-    if (this.#log !== undefined) await handOver(this.#currentGroups, this.#log.hub, this.#options.clock);
+    // Not only the current ones: a node whose disk hangs does not learn of a switch to a group that it leads.
+    if (this.#log !== undefined) await handOver(this.#log.opening.engines.groups(), this.#log.hub, this.#options.clock);
   }
 
   /**
