@@ -1,4 +1,6 @@
 /** A slow engine switch has chosen the members of the log's next group, and meanwhile one of them leaves. */
+import { nodeOf } from "@quipu/consensus";
+import type { ConsensusGroup } from "@quipu/log";
 import type { OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { count, move, remove, started } from "./operators.ts";
@@ -32,6 +34,21 @@ test("a switch does not make the log wait for a node that was removed meanwhile"
   const resume = await pausedSwitch(cluster, "barrier", 3);
   // Three nodes remain, so one of them may fail.
   await cluster.result(remove(cluster, 4, [2]));
+  await resume();
+  expect(await count(cluster, 1)).toBe("1:2");
+});
+
+test("a node that steps aside also hands over a group that its chain does not name yet", async () => {
+  const groups = new Map<ConsensusGroup, number>();
+  const cluster = await started({ nodes: 3, observeGroup: (number, group) => void groups.set(group, number) });
+  const known = new Set(groups.values());
+  const resume = await pausedSwitch(cluster, "forward");
+  const leading = () => [...groups].find(([group, at]) => !known.has(at) && group.leadership.role === "leader")?.[0];
+  await cluster.until(() => leading() !== undefined);
+  await cluster.run(200);
+  const group = leading() as ConsensusGroup;
+  await cluster.result(cluster.host(nodeOf(group.inspect().member)).up.handOver());
+  expect(group.leadership.role).not.toBe("leader");
   await resume();
   expect(await count(cluster, 1)).toBe("1:2");
 });
