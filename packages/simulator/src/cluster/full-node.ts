@@ -37,6 +37,7 @@ export class FullNode {
   #host: ClusterHost | null | undefined;
   #healingSinceUs: number | undefined;
   #spareSinceUs: number | undefined;
+  #hasServed = false;
 
   constructor(options: FullNodeOptions) {
     this.#options = options;
@@ -61,6 +62,8 @@ export class FullNode {
     const { nowUs } = scheduler;
     const others = hosts.filter((other) => other !== host && !other.isRetired);
     this.#healingSinceUs ??= nowUs;
+    // Until a node that has just started has heard the others, it cannot know that they do without it.
+    if (host.isReachable && !this.#hasServed) [this.#hasServed, this.#spareSinceUs] = [true, undefined];
     this.#spareSinceUs = this.#isSpare(host, others) ? (this.#spareSinceUs ?? nowUs) : undefined;
     if (this.#spareSinceUs === undefined) {
       if (nowUs - this.#healingSinceUs < neededUsMax) return false;
