@@ -51,6 +51,19 @@ describe.each(bothEngines)("%s:", (engine) => {
       expect(cluster.group(member).inspect().start.index).toBeGreaterThan(20);
   });
 
+  test("a member that has missed the reports of checkpoints trims although the group stays quiesced", async () => {
+    const { cluster, leader, follower, areQuiesced, toLose, append } = await quiesced({ engine });
+    const { last } = await append(leader);
+    await cluster.forMs(500);
+    // Two members each tell two others twice.
+    toLose.push(...Array<string>(8).fill("checkpointed"));
+    for (const member of cluster.initialMembers) if (member !== follower) await cluster.node(member).log.trim(last);
+    await cluster.until(() => toLose.length === 0);
+    await cluster.node(follower).log.trim(last);
+    await cluster.until(() => cluster.group(follower).inspect().start.index > 0, 60_000);
+    expect(areQuiesced()).toEqual([true, true, true]);
+  });
+
   test("many records wake all members, and keep them awake", async () => {
     const { cluster, leader, areQuiesced, sent, append } = await quiesced({ engine, delayMsMax: 1 });
     for (const endMs = cluster.nowMs + 2_500; cluster.nowMs < endMs;) await append(leader);

@@ -14,7 +14,7 @@ import type { GroupHost } from "./group-host.ts";
  */
 const membersMax = 256;
 
-/** A position is reported twice, because a message may be lost. A group that is awake goes on repeating it. */
+/** A position is reported twice at once, because a message may be lost, and then repeated from time to time. */
 const reportsOfEach = 2;
 
 /** What an entry takes in memory beyond the size that the core counts: the object and its slot in the log. */
@@ -35,8 +35,9 @@ export class Trimming {
   readonly #heardTicks: Map<MemberId, number> = new Map();
   /** The log began after this index at the last check. */
   #trimmed: number;
-  #reportedTicks = 0;
-  /** The number of times that `#own` is still to be reported, even if the group is quiesced. */
+  /** Ticks, and beats while the group is quiesced: a member that was away must get a report even if nothing wakes it. */
+  #ticksSinceReport = 0;
+  /** The number of times that `#own` is still to be reported without a pause. */
   #reportsLeft = 0;
 
   constructor(host: GroupHost, delivery: Delivery) {
@@ -101,10 +102,10 @@ export class Trimming {
    * node's beat, so that the report needs no packet of its own.
    */
   tick(): void {
-    const { hub, configuration, nowTicks, settings } = this.#host;
+    const { hub, configuration, settings } = this.#host;
     if (this.#reportsLeft > 0) this.#reportsLeft--;
-    else if (nowTicks - this.#reportedTicks < settings.checkpointRepeatTicks) return;
-    this.#reportedTicks = nowTicks;
+    else if (++this.#ticksSinceReport < settings.checkpointRepeatTicks) return;
+    this.#ticksSinceReport = 0;
     const members = membersOf(configuration);
     // For a sealed log, report even 0: before the other members discard the log they wait for every live member.
     if (this.#delivery.sealedAt !== undefined) this.#report(hub.near());
