@@ -14,7 +14,7 @@ import type { GroupHost } from "./group-host.ts";
  */
 const membersMax = 256;
 
-/** A position is reported twice at once, because a message may be lost, and then repeated from time to time. */
+/** A position is reported twice, because a message may be lost. A group that is awake goes on repeating it. */
 const reportsOfEach = 2;
 
 /** What an entry takes in memory beyond the size that the core counts: the object and its slot in the log. */
@@ -35,10 +35,11 @@ export class Trimming {
   readonly #heardTicks: Map<MemberId, number> = new Map();
   /** The log began after this index at the last check. */
   #trimmed: number;
-  /** Ticks, and beats while the group is quiesced: a member that was away must get a report even if nothing wakes it. */
-  #ticksSinceReport = 0;
-  /** The number of times that `#own` is still to be reported without a pause. */
+  #reportedTicks = 0;
+  /** The number of times that `#own` is still to be reported, even if the group is quiesced. */
   #reportsLeft = 0;
+  /** The calls of `tick` without a report. Unlike ticks, they go on while the group is quiesced. */
+  #silentCalls = 0;
 
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
@@ -77,6 +78,8 @@ export class Trimming {
   onCheckpointed(from: MemberId, { upTo }: Checkpointed): void {
     // `#heardTicks` is bounded, and so this map is too.
     if (!this.#heardTicks.has(from)) return;
+    // 0 asks for this member's position. A sealed log has no need of that, because it reports 0 itself.
+    if (upTo === 0 && this.#own > 0 && this.#delivery.sealedAt === undefined) this.#report([from]);
     // Never decreases: a member that lost its disk returns under another id.
     if (upTo > (this.#others.get(from) ?? 0)) this.#others.set(from, upTo);
     this.#trim();
@@ -102,10 +105,11 @@ export class Trimming {
    * node's beat, so that the report needs no packet of its own.
    */
   tick(): void {
-    const { hub, configuration, settings } = this.#host;
+    const { hub, configuration, nowTicks, settings } = this.#host;
     if (this.#reportsLeft > 0) this.#reportsLeft--;
-    else if (++this.#ticksSinceReport < settings.checkpointRepeatTicks) return;
-    this.#ticksSinceReport = 0;
+    else if (nowTicks - this.#reportedTicks < settings.checkpointRepeatTicks) return this.#askIfUnheard();
+    this.#reportedTicks = nowTicks;
+    this.#silentCalls = 0;
     const members = membersOf(configuration);
     // For a sealed log, report even 0: before the other members discard the log they wait for every live member.
     if (this.#delivery.sealedAt !== undefined) this.#report(hub.near());
@@ -113,9 +117,22 @@ export class Trimming {
     this.#trim();
   }
 
-  #report(peers: readonly MemberId[]): void {
+  /** A member that was away has missed the reports, and a quiesced group does not repeat them. */
+  #askIfUnheard(): void {
+    const { hub, configuration, settings } = this.#host;
+    if (++this.#silentCalls < 2 * settings.checkpointRepeatTicks) return;
+    this.#silentCalls = 0;
+    const members = membersOf(configuration);
+    if (this.#agreed() < this.#own)
+      this.#report(
+        hub.near().filter((peer) => members.includes(peer)),
+        logIndex(0),
+      );
+  }
+
+  #report(peers: readonly MemberId[], upTo: LogIndex = this.#own): void {
     const { hub, group } = this.#host;
-    for (const peer of peers) hub.send(peer, { type: "checkpointed", group, upTo: this.#own });
+    for (const peer of peers) hub.send(peer, { type: "checkpointed", group, upTo });
   }
 
   #trim(): void {
