@@ -1,4 +1,4 @@
-/** What all decisions of one node have in common. */
+/** A node's decisions under plans: their routes to shards and leaders, their ids, and the limit on those in progress. */
 import { type Clock, type QuipuError, type Random, TurnTask } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { type Admit, type OutcomeValue, type Report, sharedNameOf } from "@quipu/state";

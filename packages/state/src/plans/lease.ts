@@ -1,6 +1,6 @@
 /**
- * What sets a lease apart from other passes (docs/design/leases.md): it holds its estimates on rates too, and when it lapses,
- * it is charged for what it has not reported.
+ * Books the reports of a lease and its charge when it lapses, and says how long a lapsed lease is kept
+ * (docs/design/leases.md).
  */
 import type { Pass, PassLimit } from "@quipu/tables/holds/pass";
 import { planLimits } from "@quipu/tables/rules/plans";
