@@ -1,2 +1,2 @@
 /** The version of this release. It equals `version` in every package.json; a test compares them. */
-export const version: string = "1.0.0";
+export const version: string = "2.0.0";
