@@ -165,7 +165,7 @@ describe("the SDK's examples, as a user with prefixes on five shards", () => {
 
   test("a basket is held and settled", async () => {
     const console = { log: () => undefined };
-    const client = await run("stock-and-baskets.md", { console }, (user) => user.counter("stock:shirt").set(5));
+    const client = await run("stock.md", { console }, (user) => user.counter("stock:shirt").set(5));
     expect(await client.counter("stock:shirt").get()).toBe(4n);
   });
 

@@ -36,8 +36,8 @@ interface Job {
   /** The number of attempts that must pass. */
   readonly passes: number;
   readonly isClusterClient?: true;
-  /** The command that Quipu lacks, and what to use instead. */
-  readonly lacks?: readonly [command: string, advice: string];
+  /** The command that Quipu lacks. */
+  readonly lacks?: string;
 }
 
 interface Library {
@@ -48,7 +48,7 @@ interface Library {
   readonly jobs: readonly Job[];
 }
 
-const limiter = (job: string, what: string): Job => ({ job, what: `${what}, limit ${limit}`, passes: limit });
+const limiter = (job: string, what: string): Job => ({ job, what, passes: limit });
 const lock = (job: string, what: string): Job => ({ job, what, passes: all });
 
 const libraries: readonly Library[] = [
@@ -59,16 +59,8 @@ const libraries: readonly Library[] = [
     jobs: [
       limiter("limits:fixed-window", "fixed window"),
       limiter("limits:fixed-window-elastic-expiry", "fixed window with elastic expiry"),
-      {
-        ...limiter("limits:moving-window", "moving window"),
-        lacks: ["lindex", "Quipu has no lists: use a fixed window, or [a limiter of Quipu](rate-limits.md)"],
-      },
-      {
-        job: "limits:reset",
-        what: "`storage.reset()` before each hit",
-        passes: all,
-        lacks: ["keys", "Delete the keys with `SCAN` and `DEL`"],
-      },
+      { ...limiter("limits:moving-window", "moving window"), lacks: "lindex" },
+      { job: "limits:reset", what: "`storage.reset()`", passes: all, lacks: "keys" },
     ],
   },
   {
@@ -82,9 +74,9 @@ const libraries: readonly Library[] = [
     language: "Python",
     package: "python3-redis",
     jobs: [
-      lock("redis-py:lock", "`Lock`: acquire, extend, release"),
+      lock("redis-py:lock", "`Lock`"),
       { ...lock("redis-py:cluster-lock", "`Lock` with `RedisCluster`"), isClusterClient: true },
-      { ...limiter("redis-py:cluster", "`RedisCluster`: a pipeline on eight counters"), isClusterClient: true },
+      { ...limiter("redis-py:cluster", "pipelines with `RedisCluster`"), isClusterClient: true },
     ],
   },
   { name: "rack-attack", language: "Ruby", package: "ruby-rack-attack", jobs: [limiter("rack-attack", "`throttle`")] },
@@ -92,7 +84,7 @@ const libraries: readonly Library[] = [
     name: "Symfony Lock",
     language: "PHP",
     package: "php-symfony-lock",
-    jobs: [lock("symfony:lock", "a write lock with `refresh`, then a read lock")],
+    jobs: [lock("symfony:lock", "write and read locks")],
   },
   {
     name: "Symfony RateLimiter",
@@ -106,10 +98,7 @@ const libraries: readonly Library[] = [
     name: "`bottleneck`",
     language: "JavaScript",
     package: "bottleneck",
-    jobs: [
-      lock("bottleneck", "jobs that wait for `incrementReservoir`"),
-      lock("{bottleneck}", "`maxConcurrent: 2`, with a hash tag in its `id`"),
-    ],
+    jobs: [lock("bottleneck", "`incrementReservoir`"), lock("{bottleneck}", "`maxConcurrent`")],
   },
   {
     name: "`rolling-rate-limiter`",
@@ -121,10 +110,7 @@ const libraries: readonly Library[] = [
     name: "`redis-semaphore`",
     language: "JavaScript",
     package: "redis-semaphore",
-    jobs: [
-      limiter("semaphore:keep", "`Semaphore`: `tryAcquire`"),
-      lock("semaphore:release", "`Semaphore` for two: acquire, release"),
-    ],
+    jobs: [limiter("semaphore:keep", "`tryAcquire`"), lock("semaphore:release", "`acquire` and `release`")],
   },
 ];
 
@@ -194,7 +180,8 @@ async function startControl(isCluster: boolean): Promise<number> {
 
 describe.skipIf(!runsAll && !hasRedis())("libraries (skipped where redis-server 7.0 is not installed)", () => {
   const directory = temporaryDirectory();
-  const rows: string[] = [];
+  /** The results of the jobs, by the start of their library's row. */
+  const rows = new Map<string, readonly string[]>();
   let cluster: LocalCluster;
 
   beforeAll(async () => {
@@ -210,21 +197,25 @@ describe.skipIf(!runsAll && !hasRedis())("libraries (skipped where redis-server 
     const ports = cluster.nodes.map(({ server }) => (isClusterClient ? server.clusterPort : server.respPort));
     const onQuipu = countPassed(library, job, ports);
     if (lacks === undefined) expect(await onQuipu, "Quipu").toBe(passes);
-    else await expect(onQuipu).rejects.toThrow(`Unknown Redis command called from script: '${lacks[0]}'`);
-    const result =
-      lacks === undefined
-        ? `works: ${passes} of ${all} pass`
-        : `**fails** with an error: its script calls \`${lacks[0].toUpperCase()}\`. ${lacks[1]}`;
-    rows.push(`| ${library.name} (${library.language}) | ${version} | ${what} | ${result} |\n`);
+    else await expect(onQuipu).rejects.toThrow(`Unknown Redis command called from script: '${lacks}'`);
+    const result = lacks === undefined ? what : `**not** ${what} (needs \`${lacks.toUpperCase()}\`)`;
+    const start = `| ${library.name} (${library.language}) | ${version} | `;
+    rows.set(start, [...(rows.get(start) ?? []), result]);
   });
 
   test("the guide has these results", async () => {
-    expect(rows).toHaveLength(cases.length);
+    expect([...rows.values()].flat()).toHaveLength(cases.length);
     const text = readFileSync(page, "utf8");
-    const head = "| library | version | what was run | result |\n| --- | --- | --- | --- |\n";
+    const head = "| Library | Version | Works |\n| --- | --- | --- |\n";
     expect(text).toContain(head);
-    if (runsAll)
-      await expect(text.replace(/^\| library \|.*\n(?:\|.*\n)*/m, head + rows.join(""))).toMatchFileSnapshot(page);
-    else for (const row of rows) expect(text).toContain(row);
+    if (runsAll) {
+      const table = head + [...rows].map(([start, results]) => `${start}${results.join("; ")} |\n`).join("");
+      await expect(text.replace(/^\| Library \|.*\n(?:\|.*\n)*/m, table)).toMatchFileSnapshot(page);
+      return;
+    }
+    for (const [start, results] of rows) {
+      const row = text.split("\n").find((line) => line.startsWith(start)) ?? "";
+      expect(row.slice(start.length, -" |".length).split("; "), start).toEqual(expect.arrayContaining([...results]));
+    }
   });
 });

@@ -171,7 +171,7 @@ test("the SDK for fetch has the same classes, and bundles for browsers", async (
 });
 
 test("the TypeScript examples in the guides run", async () => {
-  const [basket = ""] = examples("docs/guides/stock-and-baskets.md", "ts");
+  const [basket = ""] = examples("docs/guides/stock.md", "ts");
   await redisCli(0, "SET stock:shirt 5");
   expect(await runTypeScript("basket", basket)).toMatch(/isLate: false/);
 });

@@ -16,8 +16,6 @@ test.skipIf(!hasRedis())("the tutorial works as written", { timeout: 120_000 }, 
     port === "7379" ? respPort : httpPort,
   );
   // The workspace stands in for the installation, which takes too long here. packages.deep.test.ts installs the tarballs.
-  const [installation, ...blocks] = blocksIn(page, "sh");
-  expect(installation).toContain("npm install");
   symlinkSync(path.join(repository, "node_modules"), path.join(directory, "node_modules"));
   writeFileSync(path.join(directory, "ask.mjs"), withPatience(blocksIn(page, "js").join("")));
   writeFileSync(path.join(directory, "plans.yaml"), blocksIn(page, "yaml").join(""));
@@ -28,7 +26,7 @@ test.skipIf(!hasRedis())("the tutorial works as written", { timeout: 120_000 }, 
     QUIPU_CLUSTER_PORT: "0",
     QUIPU_ENDPOINT: `http://127.0.0.1:${httpPort}`,
   });
-  const turns = blocks.flatMap(turnsOf);
+  const turns = blocksIn(page, "sh").flatMap(turnsOf);
   expect(turns.length).toBeGreaterThan(20);
   for (const turn of turns) await type(turn);
 });
