@@ -3,6 +3,7 @@ import path from "node:path";
 import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { PassThrough } from "node:stream";
 import { BackupFiles, RestoreChoice } from "@quipu/backup";
+import { readKnownDirectory } from "@quipu/cluster";
 import {
   bytesOf,
   type Command,
@@ -15,6 +16,7 @@ import {
   systemDatabase,
   withPlans,
 } from "@quipu/state";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { loadMachine } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -375,6 +377,7 @@ test("with ONLYUP rules, the operator states each jump, and counters that the ba
 test("a jump finishes the upgrade of data from version 1.0, unless repeated numbers are accepted", async () => {
   const from = path.join(root, "version 1.0");
   const cluster = new WrittenCluster(from);
+  cluster.featureLevel = 2;
   cluster.apply(0, ...onlyUp("invoice:"));
   await cluster.backUp();
   const machine = await restoredMachine(from, {});
@@ -382,7 +385,17 @@ test("a jump finishes the upgrade of data from version 1.0, unless repeated numb
   expect(machine.read({ type: "get", database: 0, key: Buffer.from("invoice:1") })).toMatchObject({ value: 101 });
   expect(await restoreText(from, {})).toContain("version 1.0 can't run it");
   for (const options of [{ skip: 0 }, { acceptRepeatedNumbers: true }])
-    expect((await restoredMachine(from, options)).featureLevel).toBe(1);
+    expect((await restoredMachine(from, options)).featureLevel).toBe(2);
+});
+
+test("states that have no feature level yet are restored as a cluster of the lowest level", async () => {
+  const from = path.join(root, "no level");
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("visits", 1));
+  await cluster.backUp();
+  const { data } = (await restore(from, {})) as { data: string };
+  const { identity } = await readKnownDirectory(nodePorts(() => undefined).openDisk(data));
+  expect(identity?.featureLevel).toBe(2);
 });
 
 test("users can log in after a restore only if the operator says so", async () => {

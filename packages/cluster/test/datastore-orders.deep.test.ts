@@ -54,7 +54,7 @@ interface Scenario extends Pick<World, "uploadsLeft" | "evictionsLeft" | "movesL
 }
 
 function enter(generation: number): TopologyChange {
-  const process = { generation, memoryBytes: 1, featureLevelMax: 1 };
+  const process = { generation, memoryBytes: 1, featureLevelMax: 2 };
   return { type: "enterNode", name: null, address: { host: "h", port: 1 }, labels: [], ...process };
 }
 
@@ -175,7 +175,7 @@ function* events(world: World, scenario: Scenario): Iterable<readonly [string, W
     const [name, others] = [`${shard}/${upload}`, uploads.filter((other) => other !== each)];
     if (isWritten) {
       const epoch = shard === parent && scenario.splits && position >= splitAt ? 2 : 1;
-      const checkpoint = { shard, node, upload, position, epoch, bytes: 0, memoryBytes: 0 };
+      const checkpoint = { shard, node, upload, position, epoch, featureLevel: 2, bytes: 0, memoryBytes: 0 };
       for (const isRepair of [true, false])
         yield* make({ ...world, uploads: others }, { type: "publishCheckpoint", ...checkpoint, isRepair }, scenario);
     } else {

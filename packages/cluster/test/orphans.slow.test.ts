@@ -95,7 +95,7 @@ test("a new shard keeps its parent's nodes until the split is over, even if an o
   ] as const) {
     const upload = { shard, node: 2, upload: publishedOf(state, shard).lastUpload + 1 };
     apply({ type: "beginUpload", ...upload });
-    apply({ type: "publishCheckpoint", ...upload, position: 1e6, epoch: 2, bytes: 1, memoryBytes });
+    apply({ type: "publishCheckpoint", ...upload, position: 1e6, epoch: 2, featureLevel: 2, bytes: 1, memoryBytes });
   }
   apply({ type: "evictNode", member: memberOfNode(state.registry?.nodes[0] ?? expect.unreachable()) });
   expect([2, 3].map((shard) => state.placementOf(shard).nodes)).toEqual([[], [2, 3]]);

@@ -22,7 +22,7 @@ export {
   namesHold,
 } from "./record/command.ts";
 export type { Moment } from "@quipu/tables/state";
-export { featureLevelMax, featureLevelMin, firstFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
+export { featureLevelMax, featureLevelMin, version2Level } from "@quipu/tables/common/feature-level";
 export { globMatches, literalStart } from "./common/glob.ts";
 export {
   clientDatabaseOf,

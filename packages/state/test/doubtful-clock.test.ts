@@ -1,7 +1,7 @@
 /** Tests records whose writer's clock is ahead of log time and not trusted yet: lifetimes count from that clock. */
 import { ByteReader } from "@quipu/core";
 import { beforeEach, describe, expect, test, vi } from "vitest";
-import { firstFeatureLevel } from "@quipu/tables/common/feature-level";
+import { noFeatureLevel } from "@quipu/tables/common/feature-level";
 import { readRecordId, recordHeaderBytes, withoutCommands } from "@quipu/tables/common/record-header";
 import type { Command } from "../src/record/command.ts";
 import { HoldSearch } from "../src/searches/hold-search.ts";
@@ -18,7 +18,7 @@ class DoubtfulBench extends ShardBench {
   clockMs = 0;
 
   override finish(): Uint8Array {
-    return this.builder.finish({ ...id, number: ++this.number }, this.timeMs, firstFeatureLevel, this.clockMs);
+    return this.builder.finish({ ...id, number: ++this.number }, this.timeMs, noFeatureLevel, this.clockMs);
   }
 }
 
@@ -181,7 +181,7 @@ test("who waits for a lock is answered in time, also if the clock is set back", 
 
 test("the clock stands behind the commands, and goes with them", () => {
   bench.builder.add(0, key, 0, key.length, 1);
-  const record = bench.builder.finish(id, 1_000, firstFeatureLevel, 5_000);
+  const record = bench.builder.finish(id, 1_000, noFeatureLevel, 5_000);
   expect(readRecordId(record)).toMatchObject({ ...id, stampMs: 1_000, clockMs: 5_000 });
   expect(readRecordId(record.subarray(0, recordHeaderBytes))).toBeUndefined();
   expect(readRecordId(withoutCommands(record))).toMatchObject({ ...id, stampMs: 1_000, clockMs: 0 });

@@ -10,7 +10,7 @@ import { bytes } from "./bench.ts";
 import { add, bound, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
 
 function store(): KeyStore {
-  return new KeyStore(3, new ByteWriter(64), new HashSum(), { featureLevel: 1 });
+  return new KeyStore(3, new ByteWriter(64), new HashSum(), { featureLevel: 2 });
 }
 
 function create(counters: KeyStore, key: Uint8Array): number {

@@ -4,7 +4,7 @@
  */
 import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn, versionError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
-import { firstFeatureLevel } from "./common/feature-level.ts";
+import { noFeatureLevel } from "./common/feature-level.ts";
 import { ContentHash } from "./common/hash.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import { slotSetCodec } from "./common/split-command.ts";
@@ -123,7 +123,7 @@ function flushesOf(flushes: readonly number[]): readonly number[] {
 
 function readLevel(reader: ByteReader): number {
   const level = reader.varint();
-  if (level < firstFeatureLevel || level > featureLevelEnd) throw new DecodeError(`feature level ${level}`);
+  if (level < noFeatureLevel || level > featureLevelEnd) throw new DecodeError(`feature level ${level}`);
   return level;
 }
 

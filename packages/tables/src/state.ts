@@ -7,7 +7,7 @@ import { firstEpoch, type ShardMerge, type SlotSet } from "@quipu/routing";
 import { ApplyContext } from "./apply-context.ts";
 import { databaseCount, systemDatabase } from "./common/codec-fields.ts";
 import type { CounterFailpoint } from "./common/failpoint.ts";
-import { firstFeatureLevel } from "./common/feature-level.ts";
+import { noFeatureLevel } from "./common/feature-level.ts";
 import { firstFieldDatabase } from "./common/field-name.ts";
 import { HashSum } from "./common/hash.ts";
 import type { KeyName } from "./common/keys.ts";
@@ -109,7 +109,7 @@ export class State implements EndContext, Meta {
   /** The operations that may have changed the system database since this state was loaded. It only wakes controllers. */
   systemChanges = 0;
   /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */
-  featureLevel: number = firstFeatureLevel;
+  featureLevel: number = noFeatureLevel;
   epoch: number = firstEpoch;
   slots: SlotSet | undefined;
   /** The split that was applied, while the state is not divided yet: see {@link StateSplit}. */

@@ -64,7 +64,7 @@ test("a compaction moves the remaining keys of an arena together, while others c
 });
 
 test("a table that has shrunk finds exactly its remaining keys, and grows again", () => {
-  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 1 });
+  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 2 });
   const keys = Array.from({ length: 60_000 }, (_, number) => encoder.encode(`${number}`.padEnd(number % 60, "k")));
   const stays = (key: Uint8Array): boolean => keySlot(key, 0, key.length) < 2_000;
   for (const key of keys) counters.ensure(0, key);
@@ -77,7 +77,7 @@ test("a table that has shrunk finds exactly its remaining keys, and grows again"
 });
 
 test("the sampled slots show a hash tag that has half of the memory", () => {
-  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 1 });
+  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 2 });
   for (let number = 0; number < 10_000; number++)
     counters.ensure(
       0,

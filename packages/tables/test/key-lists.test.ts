@@ -13,7 +13,7 @@ const bytesOfString = (text: string): Uint8Array => new TextEncoder().encode(tex
 
 test("finds the keys of each customer while keys come and go", () => {
   const random = new SeededRandom(1);
-  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 1 });
+  const counters = new KeyStore(1, new ByteWriter(), new HashSum(), { featureLevel: 2 });
   const prefixes = ["", "u", "use:", "use:eu:", "v", "u".repeat(64), "u".repeat(600)];
   const live = new Set<number>();
   for (const count of [100, 4_000, 0, 10_000, 300]) {

@@ -5,7 +5,7 @@
 import { firstPositionAboveLost, readStoppedNode, type StoppedNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Disk, invalidConfiguration, invariant, InvariantViolation } from "@quipu/core";
-import { jumpOverLostChanges, type Jumps } from "@quipu/state";
+import { featureLevelMin, jumpOverLostChanges, type Jumps } from "@quipu/state";
 import { retainedFilesOf, StateStore, writeCheckpoint } from "@quipu/store";
 import { type ReplayOptions, withSubject } from "../replay/replay.ts";
 import { NewCluster, type NewClusterPorts } from "../restore/new-cluster.ts";
@@ -132,7 +132,8 @@ export async function recoverInto(
     await writeCheckpoint(store, shard, machine, { logStart: cluster.logStartAbove(shard, machine) });
     pins.release();
   }
-  const featureLevel = Math.max(first.identity.featureLevel ?? 0, ...shards.map(({ machine }) => machine.featureLevel));
+  const levels = shards.map(({ machine }) => machine.featureLevel);
+  const featureLevel = Math.max(first.identity.featureLevel ?? featureLevelMin, ...levels);
   return await cluster.finish(map, featureLevel, { inherited, known: first.known });
 }
 

@@ -3,7 +3,7 @@ import { fromStoredMap, newGeneration, type ShardStates } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Clock, invalidConfiguration, lsn, QuipuError } from "@quipu/core";
 import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
-import { type CounterMachine, RestoreWriter, type Skipped } from "@quipu/state";
+import { type CounterMachine, featureLevelMin, RestoreWriter, type Skipped } from "@quipu/state";
 import { Workspace } from "@quipu/store";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import { Replay, type ReplayOptions } from "../replay/replay.ts";
@@ -119,7 +119,8 @@ async function restoreIn(
   const keys = map.shards.reduce((sum, shard) => sum + (keysByShard.get(shard) ?? 0), 0);
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
-  const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
+  // A state has no level until its first record.
+  const featureLevel = Math.max(featureLevelMin, ...[...states.values()].map((state) => state.featureLevel));
   const hasFloors = restored.some((each) => each.hasFloors);
   const isUpgraded = restored.some((each) => each.isUpgraded);
   const report = { cutMs, shards: map.shards.length, keys, skipped, isUpgraded, hasFloors, lateByClock };

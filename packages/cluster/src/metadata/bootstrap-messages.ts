@@ -104,7 +104,7 @@ const joinRequestSchema = z.object({
   featureLevelMin: count,
   featureLevelMax: count,
   /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
-  shards: count.nullable().default(null),
+  shards: count.nullable(),
   /**
    * The node's settings, in a form that the server defines. The cluster refuses a node that lacks one of its secrets.
    */

@@ -20,7 +20,7 @@ import {
   type PeerSelf,
   QuipuError,
 } from "@quipu/core";
-import { featureLevelMax, featureLevelMin, firstFeatureLevel } from "@quipu/state";
+import { featureLevelMax, featureLevelMin } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { isBootstrappedAlone, prepareAlone } from "../bootstrap/alone.ts";
 import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
@@ -104,7 +104,7 @@ export class StartMode {
     if (this.#options.cluster === undefined && this.#options.exposure?.risk === undefined) return;
     this.#directory = await readKnownDirectory(disk);
     const { identity, cluster: known } = this.#directory;
-    this.#admitted = this.#admit(identity && (identity.featureLevel ?? firstFeatureLevel), known?.nodes);
+    this.#admitted = this.#admit(identity && (identity.featureLevel ?? featureLevelMin), known?.nodes);
     if (this.#admitted === undefined) return;
     const own = this.#ownSettings(this.#admitted);
     if (own !== undefined) await this.#open(this.#admitted, own);

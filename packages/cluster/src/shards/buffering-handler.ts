@@ -15,7 +15,7 @@ import {
   type ShardSummary,
   type ReturnedRequest,
 } from "@quipu/shard";
-import { firstFeatureLevel } from "@quipu/state";
+import { featureLevelMin } from "@quipu/state";
 import { type Command, isRead, type Operation } from "@quipu/state";
 
 interface HeldRequest {
@@ -49,7 +49,7 @@ export class BufferingHandler implements ShardHandler {
       appliedLsn,
       logTimeMs: stampNowMs(),
       presentMs: stampNowMs(),
-      featureLevel: firstFeatureLevel,
+      featureLevel: featureLevelMin,
     };
   }
 

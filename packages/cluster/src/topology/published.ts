@@ -15,7 +15,7 @@ const checkpointSchema = z.object({
   position: count,
   epoch: count,
   /** The feature level of its state is at least this. */
-  featureLevel: count.optional(),
+  featureLevel: count,
   /** Its size in the datastore, and in a node's memory. */
   bytes: count,
   memoryBytes: count,

@@ -8,7 +8,7 @@ import { QuipuError } from "@quipu/core";
 import { groupSettings, type Register, type Subscription } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { ControllerMonitor } from "@quipu/shard";
-import { firstFeatureLevel } from "@quipu/state";
+import { featureLevelMin } from "@quipu/state";
 import { z } from "zod";
 import { registryKey } from "../metadata/register-names.ts";
 import { decodeRegister, SharedRegister } from "../metadata/shared-register.ts";
@@ -128,7 +128,7 @@ export class Topology {
 
   /** The level at which nodes write. Only an operator raises it (docs/design/state-machine.md#feature-levels). */
   get featureLevel(): number {
-    return this.state.featureLevel ?? firstFeatureLevel;
+    return this.state.featureLevel ?? featureLevelMin;
   }
 
   // Nodes

@@ -221,9 +221,8 @@ export const volumeEntries: ReadonlySet<string> = new Set(["lost+found", ".snaps
 
 // Makes the files in a data directory private: only their owner may read them, because counters may be private.
 //
-// Quipu creates files and directories with the modes 0600 and 0700. At each start, it also restricts files that an
-// earlier version, a copy or a restored backup left readable for others. The data directory itself belongs to the
-// operator and keeps its mode.
+// Quipu creates files and directories with the modes 0600 and 0700. At each start, it also restricts files that a copy
+// left readable for others. The data directory itself belongs to the operator and keeps its mode.
 
 /** Names of Quipu's files. Files that were set aside begin with one of these names and a dot. */
 const ownNames: ReadonlySet<string> = new Set(["guard", "store", "wal", "metadata", "lock", spareName]);

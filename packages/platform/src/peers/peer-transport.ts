@@ -318,7 +318,6 @@ export class PeerTransport implements PeerLinks {
       versionMax: protocol?.max ?? linkVersionMax,
       member: this.#member,
       process: this.#self.process ?? this.#process,
-      // Every version can read the records of the first level.
       featureLevelMin,
       featureLevelMax,
       nonce: Uint8Array.from({ length: helloNonceBytes }, () => random.below(256)),

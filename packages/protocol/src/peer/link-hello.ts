@@ -40,7 +40,7 @@ const helloFields = codec.struct({
   member: codec.u32,
   /** Random for each process, below 2^48: distinguishes two processes with the same name. */
   process: randomId,
-  /** Feature levels of the records that the node can apply. */
+  /** The node's feature levels. Version 1.0 expects them here, but only a bootstrap or a join compares levels. */
   featureLevelMin: codec.u16,
   featureLevelMax: codec.u16,
   /** {@link helloNonceBytes} random bytes that are never reused, so that an old proof cannot be replayed. */

@@ -3,7 +3,7 @@
  * when they are used and old.
  */
 import { type Clock, type Lsn, lsn } from "@quipu/core";
-import { type DatabaseStatistics, firstFeatureLevel, type MachineStatistics } from "@quipu/state";
+import { type DatabaseStatistics, featureLevelMin, type MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../requests/caller.ts";
 import type { ShardTotals, ShardReport } from "./requests.ts";
 import type { ServiceLink } from "./service-link.ts";
@@ -21,7 +21,7 @@ export class RemoteState {
   #heardMs = 0;
   #logTimeMs = 0;
 
-  constructor(clock: Pick<Clock, "monotonicMs">, levelOfCluster: () => number = () => firstFeatureLevel) {
+  constructor(clock: Pick<Clock, "monotonicMs">, levelOfCluster: () => number = () => featureLevelMin) {
     this.#clock = clock;
     this.#levelOfCluster = levelOfCluster;
   }
@@ -39,7 +39,7 @@ export class RemoteState {
 
   /** The level of the next record: as on a replica, the cluster's counts before the shard has a record with it. */
   get featureLevel(): number {
-    return Math.max(this.#report?.featureLevel ?? firstFeatureLevel, this.#levelOfCluster());
+    return Math.max(this.#report?.featureLevel ?? featureLevelMin, this.#levelOfCluster());
   }
 
   /** True if the log has no leader, or if no service has replied yet, which means that none is reachable. */

@@ -714,7 +714,7 @@ export class CounterMachine extends MachineView {
     const position = loadEntry(this.state, this.#reader, key, value);
     this.#loadedEntries++;
     if (position === undefined) return;
-    if (position > 0) requireStateLevel(this.state.featureLevel, this.featureLevelMax);
+    requireStateLevel(this.state.featureLevel, this.featureLevelMax);
     this.#appliedLsn = position;
     this.state.lsn = position;
     this.#metaLoaded = true;

@@ -83,7 +83,6 @@ const throttle = define("throttle", {
   quantity: codec.int64,
 }).writes({
   opcode: 110,
-  level: 1,
   dependsOnTime: () => true,
   keys: oneKey,
   apply(state, operation) {

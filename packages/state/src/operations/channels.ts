@@ -16,7 +16,6 @@ const publish = define("publish", {
   message: codec.bytes,
 }).writes({
   opcode: 126,
-  level: 1,
   on: "nothing",
   keys: oneKey,
   growsOnly: () => true,

@@ -90,7 +90,6 @@ const addCodec: Codec<Add> = {
  */
 const add = define("add", addCodec).writes({
   opcode: opcodeRun,
-  level: 1,
   mode: "add",
   keys: oneKey,
   growsOnly: () => true,
@@ -104,7 +103,6 @@ const add = define("add", addCodec).writes({
 /** INCRBYFLOAT: exact decimal addition, 17 digits after the point kept. bytes | error. Keeps the expiry. */
 const addDecimal = define("addDecimal", { ...keyFields, increment: codec.bytes }).writes({
   opcode: 16,
-  level: 1,
   stepsMax: 2 * decimalStepsMax,
   keys: oneKey,
   growsOnly: () => true,
@@ -147,7 +145,6 @@ const addWithin = define("addWithin", {
   expiryOnlyIfNone: codec.flag,
 }).writes({
   opcode: 17,
-  level: 1,
   stepsMax: 4 * decimalStepsMax,
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
@@ -229,7 +226,6 @@ const expectationCodec = codec.union("type", {
  */
 const compareAndSet = define("compareAndSet", { ...keyFields, expected: expectationCodec, value: codec.int64 }).writes({
   opcode: 26,
-  level: 1,
   returnsValues: () => true,
   keys: oneKey,
   apply(state, operation) {
@@ -268,7 +264,6 @@ function isExpected(state: State, { expected, ...name }: CompareAndSet, id: numb
  */
 const describe = define("describe", keyFields).reads({
   opcode: 73,
-  level: 1,
   returnsValues: () => true,
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -296,7 +291,6 @@ function integerOrNil(value: Int64 | null): OutcomeValue {
 /** Q.AVAILABLE: what is left of each counter (amount-left.ts). array, with nil for no limit | error. */
 const available = define("available", keysFields).reads({
   opcode: 90,
-  level: 1,
   keys: allKeys,
   evaluate(state, { database, keys }, bytesMax) {
     if (keys.length * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
@@ -318,7 +312,6 @@ const available = define("available", keysFields).reads({
  */
 export const info = define("info", keyFields).reads({
   opcode: 91,
-  level: 1,
   keys: oneKey,
   evaluate(state, { database, key }, _, nowMs) {
     const { counters } = state;

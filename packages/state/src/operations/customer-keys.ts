@@ -21,7 +21,6 @@ import { sortBytes } from "../common/sort-bytes.ts";
 import { oneKey } from "./kind.ts";
 
 export const ofCustomer = {
-  level: 1,
   on: "anything",
   stepsMax: Infinity,
   dependsOnTime: () => true,

@@ -34,7 +34,6 @@ import { scanWindows } from "./windows.ts";
 /** DBSIZE: integer. */
 const databaseSize = define("databaseSize", { database: databaseCodec }).reads({
   opcode: 69,
-  level: 1,
   keys: null,
   evaluate: (state, { database }) => integer(state.keysIn(database)),
 });
@@ -42,7 +41,6 @@ const databaseSize = define("databaseSize", { database: databaseCodec }).reads({
 /** KEYS: array of keys that match a glob. */
 const keys = define("keys", { database: databaseCodec, pattern: codec.bytes }).reads({
   opcode: 71,
-  level: 1,
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
@@ -131,7 +129,6 @@ const scanCodec: Codec<Scan> = {
  */
 const scan = define("scan", scanCodec).reads({
   opcode: 70,
-  level: 1,
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
@@ -186,7 +183,6 @@ const randomKeyTriesMax = 100;
 /** RANDOMKEY: bytes | nil; `choice` is a random unsigned 32-bit integer drawn by the caller. */
 const randomKey = define("randomKey", { database: databaseCodec, choice: codec.u32 }).reads({
   opcode: 72,
-  level: 1,
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
@@ -239,7 +235,6 @@ const notedBytesMax = 16 * 1024 * 1024;
  */
 const flush = define("flush", { database: databaseOrAll }).writes({
   opcode: 27,
-  level: 1,
   stepsMax: Infinity,
   keys: null,
   apply(state, operation) {
@@ -304,7 +299,6 @@ function removeSome(counters: KeyStore, ids: readonly number[], count: number): 
  */
 const endSessions = define("endSessions", { database: allDatabases, owner: userNameCodec }).writes({
   opcode: 36,
-  level: 1,
   keys: null,
   apply({ sessions }, { owner }) {
     sessions.revokeAll(owner);

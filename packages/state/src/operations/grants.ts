@@ -55,7 +55,6 @@ const grant = define("grant", {
   startsAtMs: codec.optional(codec.varint),
 }).writes({
   opcode: 46,
-  level: 1,
   stepsMax: listStepsMax,
   dependsOnTime: (state, { startsAtMs = 0, expiresAtMs }) =>
     isEndInDoubt(state, expiresAtMs ?? 0) || isEndInDoubt(state, startsAtMs),
@@ -159,7 +158,6 @@ const revoke = define("revoke", {
   isChargeback: codec.flag,
 }).writes({
   opcode: 47,
-  level: 1,
   stepsMax: listStepsMax,
   keys: oneKey,
   keepsUsage: () => true,

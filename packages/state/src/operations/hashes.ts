@@ -30,7 +30,6 @@ import { type SetMany, setMany } from "./strings.ts";
 /** HLEN: integer, the number of fields; 0 if there is no such hash. */
 const countFields = define("countFields", keyFields).reads({
   opcode: 100,
-  level: 1,
   on: "hash",
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -65,7 +64,6 @@ function measure(
 /** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of {@link SortedFields}. */
 const fields = define("fields", { ...keyFields, what: codec.oneOf(["all", "names", "values"]) }).reads({
   opcode: 101,
-  level: 1,
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
@@ -108,7 +106,6 @@ const scanFields = define("scanFields", {
   withValues: codec.flag,
 }).reads({
   opcode: 102,
-  level: 1,
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
@@ -160,7 +157,6 @@ const randomFields = define("randomFields", {
   withValues: codec.flag,
 }).reads({
   opcode: 84,
-  level: 1,
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
@@ -210,7 +206,6 @@ const setFieldsCodec: Codec<SetFields> = codec.mapped(
  */
 const setFields = define("setFields", setFieldsCodec).writes({
   opcode: 62,
-  level: 1,
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
   apply(state, operation) {
     const before = countOf(state, operation);

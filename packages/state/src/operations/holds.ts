@@ -68,7 +68,6 @@ import { define, oneKey, type OperationOf, type TakeKey } from "./kind.ts";
  */
 const hold = define("hold", holdFields).writes({
   opcode: 40,
-  level: 1,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
   keys({ key, amounts }, take) {
@@ -100,7 +99,6 @@ function takeHeldCounters({ holds, budget }: State, { database, key, parts }: Se
  */
 const settle = define("settle", settleFields).writes({
   opcode: 41,
-  level: 1,
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -120,7 +118,6 @@ const settle = define("settle", settleFields).writes({
  */
 const book = define("book", { ...keyFields, delta: codec.int64 }).writes({
   opcode: 45,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -145,7 +142,6 @@ const releaseFields = {
  */
 const release = define("release", releaseFields).writes({
   opcode: 42,
-  level: 1,
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -207,7 +203,6 @@ const extend = define("extend", {
   ...writableFields,
 }).writes({
   opcode: 43,
-  level: 1,
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -246,7 +241,6 @@ const followPrimary = define("followPrimary", {
   expiresAtMs: codec.varint,
 }).writes({
   opcode: 44,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -274,7 +268,6 @@ function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
  */
 const holdHead = define("holdHead", keyFields).reads({
   opcode: 93,
-  level: 1,
   on: "anything",
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -309,7 +302,6 @@ const holdHead = define("holdHead", keyFields).reads({
  */
 const holdInfo = define("holdInfo", keyFields).reads({
   opcode: 120,
-  level: 1,
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -354,7 +346,6 @@ const holdsList = define("holdsList", {
   count: codec.varint,
 }).reads({
   opcode: 92,
-  level: 1,
   stepsMax: Infinity,
   dependsOnTime: ({ holds }) => holds.ownSize > 0,
   keys: null,

@@ -33,7 +33,6 @@ import { allKeys, define, keysFields, oneKey } from "./kind.ts";
 /** EXISTS, TOUCH: integer; a key named twice counts twice. */
 export const exists = define("exists", keysFields).reads({
   opcode: 66,
-  level: 1,
   on: "anything",
   keys: allKeys,
   evaluate: (state, { database, keys }) => integer(keys.filter((key) => findForRead(state, database, key) >= 0).length),
@@ -43,7 +42,6 @@ export const exists = define("exists", keysFields).reads({
 /** TYPE: integer 0 if the key does not exist, otherwise one more than the index in `keyTypes`. */
 const typeOf = define("typeOf", keyFields).reads({
   opcode: 67,
-  level: 1,
   on: "anything",
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -60,7 +58,6 @@ const typeOf = define("typeOf", keyFields).reads({
  */
 const versionOf = define("versionOf", keyFields).reads({
   opcode: 74,
-  level: 1,
   on: "anything",
   keys: oneKey,
   evaluate(state, name) {
@@ -78,7 +75,6 @@ const noExpiry = -1;
  */
 const timeToLive = define("timeToLive", { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag }).reads({
   opcode: 68,
-  level: 1,
   on: "anything",
   dependsOnTime: (state, { database, key, absolute }) => !absolute && hasExpiry(state, database, key),
   keys: oneKey,
@@ -119,7 +115,6 @@ const expire = define("expire", {
   conditions: codec.bits(["ifNone", "ifSome", "ifLater", "ifEarlier"]),
 }).writes({
   opcode: 23,
-  level: 1,
   on: "anything",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
@@ -154,7 +149,6 @@ function conditionsHold(conditions: ExpireConditions, present: number, timeMs: n
 /** PERSIST: integer 1 or 0. */
 const persist = define("persist", keyFields).writes({
   opcode: 24,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -171,7 +165,6 @@ const persist = define("persist", keyFields).writes({
 /** DEL, UNLINK: integer, how many existed | error HELD. */
 export const deleteKeys = define("delete", keysFields).writes({
   opcode: 22,
-  level: 1,
   on: "anything",
   keys: allKeys,
   apply(state, { database, keys }) {
@@ -200,7 +193,6 @@ const deleteIf = define("deleteIf", {
   isEqual: codec.flag,
 }).writes({
   opcode: 31,
-  level: 1,
   keys: oneKey,
   apply({ counters, lsn, index }, { database, key, value, isEqual }) {
     const found = counters.find(database, key);
@@ -222,7 +214,6 @@ const deleteIf = define("deleteIf", {
  */
 const measure = define("measure", keyFields).reads({
   opcode: 103,
-  level: 1,
   on: "anything",
   stepsMax: pageEndSteps + slotPageKeys * listSteps,
   keys: oneKey,

@@ -21,10 +21,10 @@ interface Kind<Operation extends { readonly type: string }> {
   /** First byte of the encoding. Never reused, because new code replays old logs. */
   readonly opcode: number;
   /**
-   * The feature level that a reader needs (docs/design/state-machine.md#feature-levels). A new operation raises
-   * `featureLevelMax`.
+   * The feature level that a reader needs (docs/design/state-machine.md#feature-levels). Absent if version 1.0 has the
+   * operation. Every new one must have it.
    */
-  readonly level: number;
+  readonly level?: number;
   /** True if this operation has a field that came with feature level 3, although its kind is older. */
   needsVersion2?(operation: Operation): boolean;
   /**

@@ -45,7 +45,6 @@ const takeLock = define("lock", {
   owner: bytesOrNull,
 }).writes({
   opcode: 50,
-  level: 1,
   on: "anything",
   stepsMax: 10_000,
   keys: oneKey,
@@ -101,7 +100,6 @@ function isValid({ limits }: State, { database, key, leaseMs, waitMs, permits, d
  */
 const awaitLock = define("awaitLock", { ...keyFields, token: codec.varint }).writes({
   opcode: 53,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -121,7 +119,6 @@ export type AwaitLock = OperationOf<typeof awaitLock>;
  */
 const renewLock = define("renewLock", { ...keyFields, token: codec.varint, leaseMs: codec.varint }).writes({
   opcode: 52,
-  level: 1,
   stepsMax: 10_000,
   on: "anything",
   keys: oneKey,
@@ -143,7 +140,6 @@ const renewLock = define("renewLock", { ...keyFields, token: codec.varint, lease
  */
 const unlock = define("unlock", { ...keyFields, token: codec.varint }).writes({
   opcode: 51,
-  level: 1,
   stepsMax: 10_000,
   on: "anything",
   keys: oneKey,
@@ -170,7 +166,6 @@ const locksList = define("locksList", {
   count: codec.varint,
 }).reads({
   opcode: 95,
-  level: 1,
   stepsMax: Infinity,
   keys: null,
   evaluate(state, operation, bytesMax) {

@@ -7,7 +7,7 @@
  */
 import { type ByteReader, type ByteWriter, codec, DecodeError, type ErrorCode, OutOfSteps } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { version2Level } from "@quipu/tables/common/feature-level";
+import { noFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
 import { firstFieldDatabase, hashNameOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { failure, isEncodable, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
@@ -155,7 +155,7 @@ export function returnsValues(operation: Operation): boolean {
 /** The feature level that a reader of the operation needs. */
 export function levelOf(operation: Operation): number {
   const kind = kindOf(operation);
-  return kind.needsVersion2?.(operation) === true ? version2Level : kind.level;
+  return kind.needsVersion2?.(operation) === true ? version2Level : (kind.level ?? noFeatureLevel);
 }
 
 /**

@@ -132,7 +132,6 @@ const stepsMax = 1_000_000;
  */
 const rename = define("rename", { ...keyFields, target: codec.bytes, ifAbsent: codec.flag }).writes({
   opcode: 28,
-  level: 1,
   on: "anything",
   stepsMax,
   keys({ key, target }, take) {
@@ -168,7 +167,6 @@ const rename = define("rename", { ...keyFields, target: codec.bytes, ifAbsent: c
 /** The first half of a RENAME over shards: nil, or array [value, expiry time, encoded collection | nil]. */
 const dump = define("dump", keyFields).reads({
   opcode: 79,
-  level: 1,
   on: "anything",
   stepsMax,
   returnsValues: () => true,
@@ -194,7 +192,6 @@ const putEntry = define("putEntry", {
   collection: codec.optional(movedCodec),
 }).writes({
   opcode: 29,
-  level: 1,
   on: "anything",
   stepsMax,
   keys: oneKey,

@@ -50,7 +50,6 @@ import { allKeys, define, keysFields, oneKey } from "./kind.ts";
  */
 const adoptRules = define("adoptRules", { database: databaseOrAll, list: rulesCodec }).writes({
   opcode: 32,
-  level: 1,
   needsVersion2: ({ list }) =>
     list.rules.some(
       ({ rate, window, plans }) => rate !== undefined || plans !== undefined || window?.fromFirstUse === true,
@@ -80,7 +79,6 @@ const adoptRules = define("adoptRules", { database: databaseOrAll, list: rulesCo
  */
 const listRules = define("listRules", { database: databaseCodec, prefix: codec.bytes }).reads({
   opcode: 75,
-  level: 1,
   stepsMax: Infinity,
   keys: null,
   evaluate({ counters, budget }, { database, prefix }, bytesMax) {
@@ -101,7 +99,6 @@ const listRules = define("listRules", { database: databaseCodec, prefix: codec.b
  */
 const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).writes({
   opcode: 25,
-  level: 1,
   needsVersion2: ({ change }) => change.rate !== undefined,
   keys: oneKey,
   growsOnly: () => true,
@@ -134,7 +131,6 @@ const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).
 /** Q.RULE DEL … EXACT: integer 1, or 0 if the key has no rule of its own. */
 const deleteKeyRule = define("deleteKeyRule", keyFields).writes({
   opcode: 37,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
@@ -181,7 +177,6 @@ const warningsOfRules = [
  */
 const ruleOf = define("ruleOf", keyFields).reads({
   opcode: 76,
-  level: 1,
   on: "anything",
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -231,7 +226,6 @@ const ruleOf = define("ruleOf", keyFields).reads({
  */
 const enterWindows = define("enterWindows", keysFields).writes({
   opcode: 33,
-  level: 1,
   on: "anything",
   keys: allKeys,
   growsOnly: () => true,
@@ -242,7 +236,6 @@ const enterWindows = define("enterWindows", keysFields).writes({
 /** Records that all counters have the windows of the rules in `version`: ok. Nodes send it, not clients. */
 const settleWindows = define("settleWindows", { database: databaseOrAll, version: codec.varint }).writes({
   opcode: 34,
-  level: 1,
   keys: null,
   apply(state, { version }) {
     state.counters.rules.settleWindows(version);
@@ -258,7 +251,6 @@ const settleWindows = define("settleWindows", { database: databaseOrAll, version
  */
 const deliverWarnings = define("deliverWarnings", { ...keyFields, upTo: positionCodec }).writes({
   opcode: 35,
-  level: 1,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,

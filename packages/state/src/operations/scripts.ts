@@ -45,7 +45,6 @@ export const callFields: codec.Fields<ScriptCall> = {
 /** EVAL, EVALSHA: bytes, the reply of the script in the notation of RESP2 | error. */
 const runScript = define("runScript", callFields).writes({
   opcode: 60,
-  level: 1,
   stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
@@ -68,7 +67,6 @@ export function runnerOf({ scripts: { runner } }: State): ScriptRunner {
 /** EVAL_RO, EVALSHA_RO: as EVAL, but the script only reads, so nothing is written to the log. */
 const readScript = define("readScript", callFields).reads({
   opcode: 85,
-  level: 1,
   stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
@@ -117,7 +115,6 @@ function mismatchOf(state: State, check: codec.ValueOf<typeof checkFields>): Out
  */
 const compareImage = define("compareImage", checkFields).reads({
   opcode: 87,
-  level: 1,
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,
@@ -142,7 +139,6 @@ const swapImage = define("swapImage", {
   timeUs: codec.varint,
 }).writes({
   opcode: 63,
-  level: 1,
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,
@@ -214,7 +210,6 @@ const loadScriptCodec: Codec<LoadScript> = {
  */
 const loadScript = define("loadScript", loadScriptCodec).writes({
   opcode: 61,
-  level: 1,
   stepsMax: Infinity,
   keys: null,
   apply(state, { script, owner }) {
@@ -240,7 +235,6 @@ const knownScripts = define("knownScripts", {
   hashes: bytesList,
 }).reads({
   opcode: 86,
-  level: 1,
   keys: null,
   evaluate: ({ scripts }, { hashes }) => array(hashes.map((hash) => (scripts.get(hash) === undefined ? zero : one))),
 });

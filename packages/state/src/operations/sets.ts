@@ -26,7 +26,7 @@ import { pageBytesMax } from "./databases.ts";
 import { define, oneKey, type OperationOf } from "./kind.ts";
 
 const setFields = { ...keyFields, of: codec.oneOf(["set", "zset"]) };
-const onSet = { level: 1, stepsMax: Infinity, keys: oneKey, on: ({ of }: { readonly of: SetType }) => of } as const;
+const onSet = { stepsMax: Infinity, keys: oneKey, on: ({ of }: { readonly of: SetType }) => of } as const;
 const onSortedSet = { ...onSet, on: "zset" } as const;
 
 const scoreCodec = codec.checked(codec.f64, (score) => Number.isNaN(score) && "a score is not a number");

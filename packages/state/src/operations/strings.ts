@@ -32,7 +32,6 @@ import { allKeys, define, keysFields, oneKey, type OperationOf } from "./kind.ts
 /** GET: bytes | integer | nil. */
 export const get = define("get", keyFields).reads({
   opcode: 64,
-  level: 1,
   returnsValues: () => true,
   keys: oneKey,
   evaluate(state, { database, key }) {
@@ -45,7 +44,6 @@ export const get = define("get", keyFields).reads({
 /** STRLEN, HSTRLEN: integer, the bytes of the value as text | nil. */
 const lengthOf = define("lengthOf", keyFields).reads({
   opcode: 77,
-  level: 1,
   keys: oneKey,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
@@ -64,7 +62,6 @@ const getRange = define("getRange", {
   end: codec.safeInteger,
 }).reads({
   opcode: 78,
-  level: 1,
   returnsValues: () => true,
   keys: oneKey,
   evaluate(state, { database, key, start, end }) {
@@ -79,7 +76,6 @@ const getRange = define("getRange", {
 /** MGET: array of bytes | integer | nil. */
 export const getMany = define("getMany", keysFields).reads({
   opcode: 65,
-  level: 1,
   returnsValues: () => true,
   on: "anything",
   keys: allKeys,
@@ -102,7 +98,6 @@ export const getMany = define("getMany", keysFields).reads({
 /** GETDEL: value | nil | error HELD. */
 const getAndDelete = define("getAndDelete", keyFields).writes({
   opcode: 20,
-  level: 1,
   returnsValues: () => true,
   keys: oneKey,
   apply(state, { database, key }) {
@@ -120,7 +115,6 @@ const getAndDelete = define("getAndDelete", keyFields).writes({
 /** GETEX: value | nil. */
 const getAndExpire = define("getAndExpire", { ...keyFields, expiry: expiryCodec }).writes({
   opcode: 21,
-  level: 1,
   returnsValues: () => true,
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
@@ -155,7 +149,6 @@ const set = define("set", {
   expiry: expiryCodec,
 }).writes({
   opcode: 18,
-  level: 1,
   returnsValues: ({ returnPrevious }) => returnPrevious,
   on: ({ returnPrevious }) => (returnPrevious ? "string" : "anything"),
   dependsOnTime: isExpiryInDoubt,
@@ -199,7 +192,6 @@ export const setMany = define("setMany", {
 }).writes({
   opcode: 19,
   on: "anything",
-  level: 1,
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
   // MSETNX checks ONLYUP and KEEP itself, after it has checked that the keys are missing, because that is the order on several
   // shards.
@@ -270,7 +262,6 @@ const shortBytesMax = 4_096;
  */
 const append = define("append", { ...keyFields, value: codec.bytes }).writes({
   opcode: 30,
-  level: 1,
   stepsMax: 32_768,
   keys: oneKey,
   apply(state, { database, key, value }) {

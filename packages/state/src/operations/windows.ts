@@ -26,7 +26,6 @@ import { define, oneKey } from "./kind.ts";
 /** Q.WINDOWS: the result `keyWindows` of `resultFields`. */
 const windows = define("windows", { ...keyFields, range: rangeCodec }).reads({
   opcode: 96,
-  level: 1,
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,

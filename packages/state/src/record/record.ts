@@ -5,7 +5,7 @@
 import { ByteReader, ByteWriter, DecodeError, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { featureLevelMax, firstFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
+import { featureLevelMax, noFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
 import { clientDatabaseOf, clientKeyOf } from "@quipu/tables/common/field-name";
 import type { Database } from "@quipu/tables/common/keys";
 import { termForgetsRefusals } from "@quipu/tables/common/once-terms";
@@ -26,7 +26,7 @@ import { UserMarks } from "./record-users.ts";
 
 /** The feature level that a reader of the command needs. */
 export function featureLevelOf(command: Command): number {
-  const own = "work" in command && command.work.isInEscrow === true ? version2Level : firstFeatureLevel;
+  const own = "work" in command && command.work.isInEscrow === true ? version2Level : noFeatureLevel;
   return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), own);
 }
 
@@ -42,7 +42,7 @@ export class RecordBuilder {
   /** The offset at which the last complete command ends. */
   #wholeBytes = recordHeaderBytes;
   /** The highest level of the commands. */
-  #featureLevel: number = firstFeatureLevel;
+  #featureLevel: number = noFeatureLevel;
   #hasLookups = false;
 
   /** `seed` influences speed only. */
@@ -67,7 +67,7 @@ export class RecordBuilder {
     this.#users.reset();
     this.#commandCount = 0;
     this.#wholeBytes = recordHeaderBytes;
-    this.#featureLevel = firstFeatureLevel;
+    this.#featureLevel = noFeatureLevel;
     this.#hasLookups = false;
   }
 
@@ -162,7 +162,7 @@ export class RecordBuilder {
       hash,
     }: RecordOrigin,
     stampMs: number,
-    level: number = firstFeatureLevel,
+    level: number = noFeatureLevel,
     clockMs: number = 0,
     isClockHeard: boolean = false,
   ): Uint8Array {

@@ -1,6 +1,6 @@
 /**
  * Runs the commands that a script calls. They are parsed and answered by the same rows as those of clients (`redis/`).
- * So a change of such a row changes what a logged script computes, and needs a feature level after the first release.
+ * So a change of such a row changes what a logged script computes, and needs a feature level.
  */
 import { type Int64, SeededRandom, stringOfBytes } from "@quipu/core";
 import { LuaTable, type Runtime, type Value } from "@quipu/lua";

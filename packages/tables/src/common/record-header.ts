@@ -12,7 +12,7 @@
  */
 import { ByteReader, ByteWriter, type Lsn, type QuipuError, versionError } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
-import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
+import { featureLevelMax, noFeatureLevel } from "./feature-level.ts";
 import { requestStepsRange } from "./limits.ts";
 import type { CommandId } from "./resumed.ts";
 
@@ -115,7 +115,7 @@ export class RecordHeader {
    * the setting is by then. Only tests write 0, which stands for the machine's own limit.
    */
   stepsMax = 0;
-  featureLevel: number = firstFeatureLevel;
+  featureLevel: number = noFeatureLevel;
   /** The length of the marks of users, which begin where the commands end; 0 if there are none. */
   usersBytes = 0;
   /** True if the marks of users can change outcomes. */
@@ -148,7 +148,7 @@ export class RecordHeader {
     this.epoch = reader.u32();
     this.stepsMax = reader.u32();
     if (format !== recordFormat || !areFlags(flags) || moreFlags >= 2 * hasLookups) return false;
-    if (this.featureLevel < firstFeatureLevel || this.featureLevel > levelMax) return false;
+    if (this.featureLevel < noFeatureLevel || this.featureLevel > levelMax) return false;
     if (this.stepsMax > requestStepsRange.max) return false;
     if (!Number.isSafeInteger(this.number) || this.number < 1) return false;
     if (!Number.isSafeInteger(this.stampMs) || this.stampMs < 0) return false;
