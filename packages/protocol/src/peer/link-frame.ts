@@ -1,6 +1,6 @@
 /**
  * The frames of the stream between two nodes: `u32 length of the payload, u8 kind, u16 check, payload`, little-endian.
- * docs/design/peers.md#peer-transport explains the kinds.
+ * docs/design/peers.md#peer-transport explains the design.
  *
  * The check is a CRC-16 of length and kind. Without it, a single changed bit in a length would make the receiver treat
  * the next megabytes of the stream as one payload: the link would look alive but deliver nothing.
