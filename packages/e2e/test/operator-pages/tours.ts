@@ -24,7 +24,7 @@ export const notRun: readonly (readonly [page: string, text: string, reason: str
   ["autoscaling.md", "helm upgrade", "needs Kubernetes"],
   ["backup.md", "--to s3://my-bucket", "needs S3; backup.deep.test.ts uses a local store"],
   ["backup.md", "?as-of=", "needs a bucket with versioning; s3-store.test.ts imitates one"],
-  ["datastore.md", "etcd://", "needs etcd and ZooKeeper; datastore-{etcd,zookeeper}.deep.test.ts start nodes on them"],
+  ["engines.md", "etcd://", "needs etcd and ZooKeeper; datastore-{etcd,zookeeper}.deep.test.ts start nodes on them"],
   ["deploy.md", "npm install --global", "changes the machine; packages.deep.test.ts installs the package"],
   ["deploy.md", "systemd/quipu.service", "needs systemd"],
   ["deploy.md", "systemd/quipu@.service", "needs systemd"],
@@ -79,7 +79,6 @@ export const tours: readonly Tour[] = [
   {
     title: "a cluster that replaces its secret, loses its majority, and changes its shards",
     pages: [
-      "troubleshooting.md",
       "runbooks.md",
       "secrets.md",
       "recovery.md",
