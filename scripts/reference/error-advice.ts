@@ -53,7 +53,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   LOG_FULL: "Raise etcd's quota, or compact and defragment it. Writes resume automatically.",
   NOQUORUM: "Retry. `quipu status` or the message shows what is down. Quipu resumes when it's back.",
   STORE_CORRUPT:
-    "Don't modify the data directory. Check the disk and restore a backup. A cluster node [repairs itself](../operate/troubleshooting.md#disk-problems).",
+    "Don't modify the data directory. Check the disk and restore a backup. A cluster node [repairs itself](../operate/recovery.md#damaged-files).",
   BACKUP_CORRUPT: "Check the key, or use another backup or copy (`quipu backup verify`).",
   BACKUP_LOCATION_UNUSABLE: "Check ownership, permissions or credentials.",
   STATE_DIVERGED:
@@ -66,7 +66,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   DATA_DIRECTORY_IN_USE: "Stop that process or choose another directory.",
   DATA_DIRECTORY_UNUSABLE: "Check the path, ownership and permissions.",
   DATA_DIRECTORY_LOST:
-    "Put the directory back, or [read out the values](../operate/troubleshooting.md#disk-problems) before you stop the server.",
+    "Put the directory back, or [read out the values](../operate/recovery.md#disk-problems) before you stop the server.",
   DISK_FULL: "Free space or enlarge the disk. Writes resume without a restart.",
   DISK_FAILED: "Check the disk and restart. Acknowledged changes are on disk. Treat unanswered requests as `INDOUBT`.",
   PORT_IN_USE: "Stop that process or choose another port.",

@@ -1,4 +1,4 @@
-/** The runbook "A command stops a shard" of docs/operate/cluster.md, with real processes. */
+/** The runbook "A command stops a shard" of docs/operate/recovery.md, with real processes. */
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";

@@ -78,14 +78,7 @@ async function untilSecretsLoaded(site: Site): Promise<void> {
 export const tours: readonly Tour[] = [
   {
     title: "a cluster that replaces its secret, loses its majority, and changes its shards",
-    pages: [
-      "runbooks.md",
-      "secrets.md",
-      "recovery.md",
-      "shards.md",
-      "engines.md",
-      "autoscaling.md",
-    ],
+    pages: ["runbooks.md", "secrets.md", "recovery.md", "shards.md", "engines.md", "autoscaling.md"],
     prepare: createCluster,
     before: {
       "sed -i 1d": untilSecretsLoaded,
