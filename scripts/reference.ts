@@ -4,8 +4,8 @@
  * this script; with `--check`, as in `npm run check`, it changes nothing and fails if a file is stale.
  */
 import path from "node:path";
-import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
-import { errorCatalogue, type ErrorCode } from "@quipu/core";
+import { commandLoaders } from "@quipu/cli/command-line";
+import { errorCatalogue, type ErrorCode, type Outcome } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
 import type { MetricDescription } from "quipudb/metrics/families";
 import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
@@ -31,6 +31,8 @@ function markdownOf(help: string): string {
   return help.replaceAll(/[*$<]/g, "\\$&").replaceAll(/--[a-z][a-z-]*/g, code);
 }
 
+const list = (items: readonly string[]): string => items.map((item) => `- ${item}`).join("\n");
+
 function settingsList(): string {
   const rows = Object.entries(settings).map(([name, row]) => {
     const notes = [row.isShared && "Shared.", row.isSecret && "No flag.", row.isRepeatable && "Repeatable."];
@@ -46,69 +48,61 @@ function settingsList(): string {
   return table(["setting", "default", "meaning"], rows);
 }
 
-/** Matches one entry in the options of a help text, with its continuation lines. */
-const optionEntry = /^ {2}--.*\n(?: {4,}.*\n)*/gm;
-
-/** Matches the options that the head of cli.md describes. An `--endpoint` with another meaning stays in its list. */
-const commonOption = /^--(?:help |output |endpoint <URL> HTTP address of (?:any node|the server) \()/;
-
-/** Returns a command's help, without what the page says elsewhere: common options, subcommands and settings. */
-async function helpOf(words: readonly string[]): Promise<string> {
-  let help = "";
-  const write = (text: string): void => void (help += text);
-  await runCommandLine([...words, "--help"], { stdout: write, stderr: write });
-  const isStart = words[0] === "start";
-  const isOmitted = (entry: string): boolean => isStart || commonOption.test(entry.trim().replaceAll(/\s+/g, " "));
-  help = help.replaceAll(optionEntry, (entry) => (isOmitted(entry) ? "" : entry)).replace(/\nOptions:\n(?! )/, "");
-  if (words.length > 0) help = help.replace(/\nCommands:\n(?: .*\n)+/, "");
-  const block = `\`\`\`text\n${help.trimEnd()}\n\`\`\``;
-  return isStart ? `${block}\n\n[Settings](settings.md) lists all options.` : block;
-}
-
 async function cliList(): Promise<string> {
-  // The help is wrapped to the width of a terminal, which must not change the page.
-  process.stdout.isTTY = false;
-  const parts = ["## quipu", await helpOf([])];
-  for (const [name, load] of commandLoaders) {
-    parts.push(`## quipu ${name}`, await helpOf([name]));
-    for (const inner of (await load()).commands) {
-      parts.push(`### quipu ${name} ${inner.name()}`, await helpOf([name, inner.name()]));
-    }
-  }
-  return parts.join("\n\n");
+  const commands = await Promise.all([...commandLoaders.values()].map((load) => load()));
+  return list(
+    commands.map((command) => {
+      const inner = command.commands.map((each) => code(each.name())).join(", ");
+      return `${code(`quipu ${command.name()}`)}: ${markdownOf(command.description())}${inner && ` (${inner})`}`;
+    }),
+  );
 }
+
+/** Matches the words of an error's summary that only repeat its outcome. */
+const outcomeClause = /; (?:nothing (?:changed|was done|was written)|the change may have been made)(?=\.)/;
 
 function errorsList(): string {
-  const rows = Object.entries(errorCatalogue).map(([name, { outcome, status, resp, summary }]) => {
-    return [code(name), outcome, String(status), code(resp), summary, errorAdvice[name as ErrorCode]];
-  });
-  return table(["code", "outcome", "HTTP", "Redis word", "meaning", "what to do"], rows);
+  const itemsOf = (wanted: Outcome): readonly string[] =>
+    Object.entries(errorCatalogue)
+      .filter(([, { outcome }]) => outcome === wanted)
+      .map(([name, { status, resp, summary }]) => {
+        const word = resp === name.replaceAll("_", "") ? "" : `, ${code(resp)}`;
+        const meaning = summary.replace(outcomeClause, "");
+        return `${code(name)} (${status}${word}): ${meaning} ${errorAdvice[name as ErrorCode] ?? ""}`.trimEnd();
+      });
+  return (["unknown", "definite"] as const)
+    .map((outcome) => section(`${outcome} outcome`, list(itemsOf(outcome))))
+    .join("\n\n");
 }
 
 function metricsList(): string {
-  const rowOf = ({ name, labelNames, type, help }: MetricDescription): readonly string[] => {
-    return [code(labelNames.length === 0 ? name : `${name}{${labelNames.join()}}`), type, markdownOf(help)];
-  };
+  const nameOf = ({ name, labelNames }: MetricDescription): string =>
+    code(labelNames.length === 0 ? name : `${name}{${labelNames.join()}}`);
   return Object.entries({ ...metricTable, "writes and requests": Object.values(recordedMetrics) })
-    .map(([title, metrics]) => section(title, table(["name", "type", "meaning"], metrics.map(rowOf))))
+    .map(([title, metrics]) => section(title, metrics.map(nameOf).join(", ")))
     .join("\n\n");
 }
 
+/** Gives the syntax of Quipu's own commands, and only the names of those that Redis documents. */
 function commandsList(): string {
-  const commands = [...commandTable.entries()]
-    .flatMap((entry) => (entry.action.type === "container" ? entry.action.subcommands : [entry]))
-    .filter(({ name }) => !name.endsWith("|help"));
-  const groups = [...new Set(commands.map(({ group }) => group))].toSorted();
-  const rowsOf = (group: string): readonly (readonly string[])[] =>
-    commands
-      .filter((entry) => entry.group === group)
-      .toSorted((left, right) => (left.name < right.name ? -1 : 1))
-      .map(({ name, syntax = "", summary }) => {
-        return [code(`${name.toUpperCase().replace("|", " ")} ${syntax}`.trimEnd()), markdownOf(summary)];
-      });
-  return groups
-    .map((group) => section(group.replace("-", " "), table(["command", "description"], rowsOf(group))))
-    .join("\n\n");
+  const commands = [...commandTable.entries()].toSorted((left, right) => (left.name < right.name ? -1 : 1));
+  type Entry = (typeof commands)[number];
+  const innerOf = ({ action }: Entry): readonly Entry[] =>
+    action.type === "container" ? action.subcommands.filter(({ name }) => !name.endsWith("|help")) : [];
+  const syntaxOf = (entry: Entry): readonly string[] =>
+    entry.action.type === "container"
+      ? innerOf(entry).flatMap(syntaxOf)
+      : [`${entry.name.toUpperCase().replace("|", " ")} ${entry.syntax ?? ""}`.trimEnd()];
+  const nameOf = (entry: Entry): string => {
+    const inner = innerOf(entry).map(({ name }) => code(name.slice(entry.name.length + 1).toUpperCase()));
+    return `${code(entry.name.toUpperCase())}${inner.length === 0 ? "" : ` (${inner.join(", ")})`}`;
+  };
+  const inGroup = (wanted: string): readonly Entry[] => commands.filter(({ group }) => group === wanted);
+  const redisGroups = [...new Set(commands.map(({ group }) => group))].filter((group) => group !== "quipu").toSorted();
+  return [
+    section("quipu", ["```text", ...inGroup("quipu").flatMap(syntaxOf), "```"].join("\n")),
+    ...redisGroups.map((group) => section(group.replace("-", " "), inGroup(group).map(nameOf).join(", "))),
+  ].join("\n\n");
 }
 
 const lists = {
@@ -119,10 +113,10 @@ const lists = {
   "reference/commands": commandsList(),
   evidence: evidenceOf(readRecord(path.resolve(import.meta.dirname, "..", recordPath)), table),
 };
-for (const [name, list] of Object.entries(lists)) {
+for (const [name, body] of Object.entries(lists)) {
   const page = `docs/${name}.md`;
   const [head] = /^.*?^<!-- generated: [^\n]*\n/ms.exec(readGenerated(page)) ?? [];
   if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
-  updateGenerated(page, `${head}\n${list}\n`);
+  updateGenerated(page, `${head}\n${body}\n`);
 }
 for (const [file, report] of Object.entries(await apiReports())) updateGenerated(file, report);

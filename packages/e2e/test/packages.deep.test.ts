@@ -179,16 +179,8 @@ test("the TypeScript examples in the guides run", async () => {
 test("the examples for HTTP run", async () => {
   const commands = examples("docs/reference/http.md", "sh").filter((block) => block.startsWith("curl "));
   expect(commands.length).toBeGreaterThan(1);
-  await redisCli(0, "MSET stock 10 stock:7 5");
-  for (const block of commands) {
-    // The Redis sessions have a hold with the same id, and an id is used once. They had the lock, so its next token is
-    // another one.
-    const own = block
-      .replaceAll("curl ", "curl --fail-with-body ")
-      .replaceAll("cart:17:a", "cart:18:a")
-      .replaceAll("job:7", "job:8");
-    await run("sh", ["-ec", atServer(own)]);
-  }
+  await redisCli(0, "SET stock 10");
+  for (const block of commands) await run("sh", ["-ec", atServer(block.replaceAll("curl ", "curl --fail-with-body "))]);
 });
 
 test("the client works as an ES module and with require(), and has no dependencies", async () => {

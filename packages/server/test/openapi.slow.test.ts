@@ -272,14 +272,17 @@ afterAll(() => node.close());
 
 const authorization = `Bearer ${adminSecret}`;
 
-test("docs/reference/interfaces.md names every request, every command and every method of the SDK", async () => {
+test("docs/reference/interfaces.md names every request, every command of Quipu and every method of the SDK", async () => {
   const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/reference/interfaces.md"), "utf8");
   const response = await fetch(`${origin}/openapi.json`, { headers: { authorization } });
   const { paths } = (await response.json()) as { readonly paths: Record<string, object> };
   const requests = Object.entries(paths).flatMap(([url, methods]) =>
     Object.keys(methods).map((method) => `\`${method.toUpperCase()} ${url}\``),
   );
-  const commands = [...commandTable.entries()].map(({ name }) => `\`${name.toUpperCase()}\``);
+  // commands.md is generated from the table, and names Redis' own commands.
+  const commands = [...commandTable.entries()]
+    .filter(({ group }) => group === "quipu")
+    .map(({ name }) => `\`${name.toUpperCase()}\``);
   const methods = Object.keys(failureCodes).map((name) => `.${name}(`);
   expect([...requests, ...commands, ...methods].filter((name) => !page.includes(name))).toEqual([]);
 });

@@ -1,6 +1,5 @@
 /** Writes docs/reference/differences.md from the list of known differences. */
 import { type KnownDifference, knownDifferences } from "./known-differences.ts";
-import { linesOf, printed } from "./request.ts";
 
 export const differencesPageUrl = new URL("../../../../docs/reference/differences.md", import.meta.url);
 
@@ -16,18 +15,13 @@ function wrapped(text: string): string {
   return lines.join("\n");
 }
 
-function item({ text, example }: KnownDifference): string {
-  const lines = example?.flatMap(linesOf).map((words) => `\`${printed(words)}\``);
-  return wrapped(lines === undefined ? text : `${text} Example: ${lines.join(", ")}.`);
-}
-
 function sections(from: KnownDifference["from"]): readonly string[] {
   const rows = knownDifferences.filter((row) => row.from === from);
   return [...new Set(rows.map(({ subject }) => subject))].flatMap((subject) => [
     `### ${subject}`,
     rows
       .filter((row) => row.subject === subject)
-      .map(item)
+      .map(({ text }) => wrapped(text))
       .join("\n"),
   ]);
 }
@@ -37,8 +31,7 @@ export function differencesPage(): string {
     "<!-- Generated from packages/e2e/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
     "# Known differences",
     "Quipu replies like Redis 7.0.15, with any number of shards. This page lists the exceptions. A\n" +
-      "[test](../testing.md#generated-commands) runs each example on an empty database, then sends random commands and fails on\n" +
-      "any other difference.",
+      "[test](../testing.md#generated-commands) sends random commands and fails on any other difference.",
     "## Quipu instead of Redis",
     ...sections("redis"),
     "## Several shards instead of one",
