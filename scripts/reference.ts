@@ -50,12 +50,12 @@ function settingsList(): string {
 
 async function cliList(): Promise<string> {
   const commands = await Promise.all([...commandLoaders.values()].map((load) => load()));
-  return list(
-    commands.map((command) => {
-      const inner = command.commands.map((each) => code(each.name())).join(", ");
-      return `${code(`quipu ${command.name()}`)}: ${markdownOf(command.description())}${inner && ` (${inner})`}`;
-    }),
-  );
+  const sections = commands.map((command) => {
+    const inner = command.commands.map((each) => code(each.name())).join(", ");
+    const purpose = markdownOf(capitalized(command.description()));
+    return `## quipu ${command.name()}\n\n${purpose}${inner && `: ${inner}`}.`;
+  });
+  return sections.join("\n\n");
 }
 
 /** Matches the words of an error's summary that only repeat its outcome. */

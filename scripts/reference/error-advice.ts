@@ -20,14 +20,14 @@ export const errorAdvice: Readonly<Partial<Record<ErrorCode, string>>> = {
     "Leave the data alone, check the disk, look for other writers, and restore a backup, unless the [database went back in time](../operate/datastore.md#a-database-that-went-back-in-time).",
   LOG_FULL: "Writes resume once you raise etcd's quota, or compact and defragment it.",
   NOQUORUM: "`quipu status` shows what is down.",
-  STORE_CORRUPT: "See [disk problems](../operate/troubleshooting.md#disk-problems).",
+  STORE_CORRUPT: "See [damaged files](../operate/recovery.md#damaged-files).",
   STATE_DIVERGED:
     "Retry on another node. If the message names two versions, see [recovery](../operate/recovery.md#a-replay-gives-different-results). Otherwise, keep the data directory and report a bug.",
   REPLICA_STOPPED: "Retry on another node, and see [recovery](../operate/recovery.md#a-command-stops-a-shard).",
   INTERNAL: "Report it with the server's log line.",
   VERSION_TOO_OLD: "See [upgrades](../operate/upgrades.md).",
   VERSION_TOO_NEW: "See [upgrades](../operate/upgrades.md).",
-  DATA_DIRECTORY_LOST: "See [disk problems](../operate/troubleshooting.md#disk-problems) before you stop the server.",
+  DATA_DIRECTORY_LOST: "See [disk problems](../operate/recovery.md#disk-problems) before you stop the server.",
   DISK_FULL: "Writes resume once there is space.",
   DISK_FAILED: "Acknowledged changes are on disk.",
 };
