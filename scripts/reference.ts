@@ -12,7 +12,7 @@ import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";
 import { apiReports } from "./reference/api-reports.ts";
 import { errorAdvice } from "./reference/error-advice.ts";
-import { evidenceOf } from "./reference/evidence.ts";
+import { withEvidence } from "./reference/evidence.ts";
 import { readGenerated, updateGenerated } from "./reference/generated-file.ts";
 import { readRecord, recordPath } from "./soak/record.ts";
 
@@ -111,7 +111,6 @@ const lists = {
   "reference/errors": errorsList(),
   "reference/metrics": metricsList(),
   "reference/commands": commandsList(),
-  evidence: evidenceOf(readRecord(path.resolve(import.meta.dirname, "..", recordPath)), table),
 };
 for (const [name, body] of Object.entries(lists)) {
   const page = `docs/${name}.md`;
@@ -119,4 +118,6 @@ for (const [name, body] of Object.entries(lists)) {
   if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
   updateGenerated(page, `${head}\n${body}\n`);
 }
+const record = readRecord(path.resolve(import.meta.dirname, "..", recordPath));
+updateGenerated("docs/evidence.md", withEvidence(readGenerated("docs/evidence.md"), record));
 for (const [file, report] of Object.entries(await apiReports())) updateGenerated(file, report);

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { tmpdir } from "node:os";
 
 /** Longer than the slowest run takes on a busy machine. */
-const runMinutesMax = 90;
+const runMinutesMax = 100;
 /** The time in which an interrupted child may stop its servers. */
 const graceMs = 5_000;
 /** How much of the end of the output is searched for failures. */

@@ -1,11 +1,13 @@
 /** Runs suites on fresh seeds in turn, and records each run as soon as it has ended. */
 import { randomInt } from "node:crypto";
 import type { Verdict } from "./child.ts";
-import { readRecord, type Series, storeSeries } from "./record.ts";
+import { type Result, resultsOf, type Series, sumOf } from "./record.ts";
 
 /** A kind of randomized test. */
 export interface Suite {
   readonly name: string;
+  /** The code that it tests. Undefined if that isn't committed: nobody could replay such runs, so they aren't recorded. */
+  readonly commit: string | undefined;
   /** Its share of the time, relative to the other suites. */
   readonly weight: number;
   /** Runs one seed. Each of the jobs that run side by side has its own number. */
@@ -15,84 +17,81 @@ export interface Suite {
 }
 
 export interface SoakOptions {
-  readonly file: string;
-  readonly commit: string;
+  /** The series of earlier soaks. */
+  readonly record: readonly Series[];
+  readonly store: (series: Series) => void;
   readonly suites: readonly Suite[];
-  /** The number of runs that each suite should have at this commit, including those of earlier sessions. */
+  /** The number of runs that each suite should have on its commit, including those of earlier soaks. */
   readonly runsMax: number;
   /** The number of runs at a time. */
   readonly jobs: number;
   /** No run begins after this time. */
   readonly secondsMax: number;
-  /** Stops the soak. The runs that it interrupts do not count, and are the first of the next session. */
+  /** Stops the soak. The runs that it interrupts do not count. */
   readonly signal: AbortSignal;
   readonly print: (text: string) => void;
 }
 
-/** These limits keep the record small, even if a commit fails every run. */
-const examplesMax = 10;
 const messageLengthMax = 200;
 
-/** A suite's series, and its runs that are not in the record yet. */
 interface Progress {
   readonly suite: Suite;
-  readonly series: Series;
-  nextSeed: number;
-  /** Runs that have ended before one with a lower seed. The record has no gaps, so they wait for it. */
-  readonly ended: Map<number, Verdict & { readonly seconds: number }>;
+  /** The result of earlier soaks on the same commit. */
+  readonly earlier: Result;
+  /** The runs of this soak that have ended. */
+  series: Series;
+  begun: number;
 }
 
-/** Returns the series of the suites, including the runs of earlier sessions. */
-export async function soak(options: SoakOptions): Promise<readonly Series[]> {
-  const { file, commit, suites, runsMax, jobs, secondsMax, signal, print } = options;
-  const record = readRecord(file);
+const totalOf = ({ earlier, series }: Progress): Result => sumOf(earlier, series);
+
+/** Returns the results of the suites, including the runs of earlier soaks on the same commit. */
+export async function soak(options: SoakOptions): Promise<readonly Result[]> {
+  const { record, store, suites, runsMax, jobs, secondsMax, signal, print } = options;
   const all = suites.map((suite): Progress => {
-    const stored = record.find((each) => each.commit === commit && each.suite === suite.name);
-    const series = stored ?? newSeries(commit, suite.name);
-    return { suite, series, nextSeed: series.firstSeed + series.runs, ended: new Map() };
+    const series = newSeries(suite);
+    const earlier = resultsOf(record).find((each) => each.suite === suite.name && each.commit === suite.commit);
+    if (suite.commit === undefined) print(`${suite.name}: its code has uncommitted changes, so no run is recorded`);
+    return { suite, earlier: earlier ?? series, series, begun: 0 };
   });
+  const shareOf = (progress: Progress): number => totalOf(progress).seconds / progress.suite.weight;
   const endMs = performance.now() + secondsMax * 1000;
   const work = async (job: number): Promise<void> => {
     while (performance.now() < endMs) {
       const [next] = all
-        .filter(({ series, nextSeed }) => nextSeed < series.firstSeed + runsMax)
-        .sort((left, right) => left.series.seconds / left.suite.weight - right.series.seconds / right.suite.weight);
+        .filter(({ earlier, begun }) => earlier.runs + begun < runsMax)
+        .sort((left, right) => shareOf(left) - shareOf(right));
       if (next === undefined) return;
-      const [seed, startMs] = [next.nextSeed++, performance.now()];
-      const verdict = await next.suite.run(seed, job);
-      if (signal.aborted) return;
-      if (verdict.failure !== undefined)
-        print(`FAILED ${next.suite.name}: ${verdict.failure}\n  replay: ${next.suite.replay(seed)}`);
-      next.ended.set(seed, { ...verdict, seconds: (performance.now() - startMs) / 1000 });
-      recordEnded(next, options);
+      const { suite } = next;
+      const seed = next.series.firstSeed + next.begun++;
+      const startMs = performance.now();
+      const verdict = await suite.run(seed, job);
+      const replay = suite.replay(seed);
+      if (signal.aborted) return print(`interrupted: ${replay}`);
+      if (verdict.failure !== undefined) print(`FAILED ${suite.name}: ${verdict.failure}\n  replay: ${replay}`);
+      next.series = withRun(next.series, verdict, (performance.now() - startMs) / 1000, replay);
+      if (suite.commit !== undefined) store(next.series);
+      const total = totalOf(next);
+      if (Number.isInteger(Math.log2(total.runs)) || total.runs % 100 === 0) print(summaryOf(total));
     }
   };
   await Promise.all(Array.from({ length: jobs }, (_, job) => work(job)));
-  return all.map(({ series }) => series);
+  return all.map(totalOf);
 }
 
-function recordEnded({ suite, series, ended }: Progress, { file, print }: SoakOptions): void {
-  for (let seed = series.firstSeed + series.runs; ; seed++) {
-    const run = ended.get(seed);
-    if (run === undefined) return;
-    ended.delete(seed);
-    series.runs += 1;
-    series.seconds = Math.round((series.seconds + run.seconds) * 100) / 100;
-    if (run.figures !== undefined) series.figures = run.figures;
-    if (run.failure !== undefined && series.failures++ < examplesMax) {
-      const message = run.failure.replaceAll(/\s+/g, " ").slice(0, messageLengthMax);
-      series.examples.push({ message, replay: suite.replay(seed) });
-    }
-    storeSeries(file, series);
-    if (Number.isInteger(Math.log2(series.runs)) || series.runs % 100 === 0) print(summaryOf(series));
-  }
+function withRun(series: Series, { failure, figures }: Verdict, seconds: number, replay: string): Series {
+  const message = failure?.replaceAll(/\s+/g, " ").slice(0, messageLengthMax);
+  const examples = message === undefined ? [] : [{ message, replay }];
+  const date = new Date().toISOString();
+  return sumOf(series, { ...series, date, runs: 1, seconds, failures: examples.length, figures, examples });
 }
 
-export function summaryOf({ commit, suite, runs, failures, seconds }: Series): string {
-  return `${commit} ${suite}: ${failures} of ${runs} runs failed, in ${(seconds / 60).toFixed(1)} min`;
+export function summaryOf({ commit, suite, runs, failures, seconds, figures }: Result): string {
+  const summary = `${commit} ${suite}: ${failures} of ${runs} runs failed, in ${(seconds / 60).toFixed(1)} min`;
+  return figures === undefined ? summary : `${summary}; ${figures}`;
 }
 
-function newSeries(commit: string, suite: string): Series {
-  const date = new Date().toISOString().slice(0, 10);
+function newSeries({ name: suite, commit = "uncommitted" }: Suite): Series {
+  const date = new Date().toISOString();
   return { commit, date, suite, firstSeed: randomInt(1, 2 ** 30), runs: 0, seconds: 0, failures: 0, examples: [] };
 }
