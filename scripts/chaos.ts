@@ -1,7 +1,8 @@
 /**
  * `npm run chaos -- --minutes N` runs a cluster of real processes under load and faults. All counts must be exact and
  * the recorded histories linearizable. With `--endurance`, the load is a steady mix, shards split and merge, and resources
- * must level off (docs/testing.md). The seed chooses the faults, but timing also depends on the machine. Exit codes:
+ * must level off; `--memory` adds live memory to those (docs/testing.md#real-processes).
+ * The seed chooses the faults, but timing also depends on the machine. Exit codes:
  * 0 success; 1 a problem was found, data and histories are kept; 2 wrong arguments.
  */
 import path from "node:path";
@@ -19,7 +20,9 @@ import { type EnduranceResult, runEndurance } from "@quipu/testkit/chaos/enduran
 const stepsMax = 20_000_000;
 
 function usage(problem: string): never {
-  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--datastore] [--endurance]`);
+  console.error(
+    `${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--datastore] [--endurance | --memory]`,
+  );
   process.exit(2);
 }
 
@@ -29,6 +32,7 @@ interface Arguments {
   readonly nodes: number;
   readonly isInDatastore: boolean;
   readonly isEndurance: boolean;
+  readonly isMemoryRun: boolean;
 }
 
 function readArguments(): Arguments {
@@ -40,6 +44,7 @@ function readArguments(): Arguments {
         nodes: { type: "string" },
         datastore: { type: "boolean" },
         endurance: { type: "boolean" },
+        memory: { type: "boolean" },
       },
     });
     const minutes = Number(values.minutes ?? 10);
@@ -52,7 +57,8 @@ function readArguments(): Arguments {
     if (!sizes.includes(nodes)) usage(`--nodes: one of ${sizes.join(", ")}`);
     const missing = isInDatastore ? postgresMissing() : undefined;
     if (missing !== undefined) usage(`--datastore: ${missing}`);
-    return { minutes, seed, nodes, isInDatastore, isEndurance: values.endurance === true };
+    const isMemoryRun = values.memory === true;
+    return { minutes, seed, nodes, isInDatastore, isEndurance: isMemoryRun || values.endurance === true, isMemoryRun };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -73,14 +79,13 @@ function report(result: ChaosResult): void {
 }
 
 /** Sums up an endurance run in one line, which the soak keeps in its record. */
-function figuresOf({ requestsPerSecond, events, trends }: EnduranceResult): string {
+function figuresOf({ requestsPerSecond, admissions, events, trends }: EnduranceResult): string {
   const count = (name: string): number => events.filter(({ what }) => what === name).length;
   const [splits, merges] = [count("split a shard"), count("merge two shards")];
   const faults = events.length - splits - merges - count("no fault");
-  const resources = trends.map(({ resource, medians }) => `${resource} ${medians.join(", ")}`);
-  return [`${requestsPerSecond} requests/s`, `${faults} faults, ${splits} splits, ${merges} merges`, ...resources].join(
-    "; ",
-  );
+  const resources = trends.map(({ resource, medians }) => `${resource} ${medians.join("→")}`);
+  const load = `${requestsPerSecond} requests/s, ${admissions.all} admissions (${admissions.leased} leased)`;
+  return [load, `${faults} faults, ${splits} splits, ${merges} merges`, ...resources].join("; ");
 }
 
 /** Checks the history that clients saw. Returns the problem, or undefined if there is none. */
@@ -95,7 +100,7 @@ function judge(history: readonly HistoryOperation[], directory: string): string 
   return `histories: ${verdict.type}: ${verdict.why}`;
 }
 
-const { minutes, seed, nodes, isInDatastore, isEndurance } = readArguments();
+const { minutes, seed, nodes, isInDatastore, isEndurance, isMemoryRun } = readArguments();
 const directory = mkdtempSync(path.join(tmpdir(), "quipu-chaos-"));
 console.log(`chaos for ${minutes} minutes, seed ${seed}, ${nodes} nodes, data in ${directory}`);
 const lines: string[] = [];
@@ -104,14 +109,8 @@ const print = (line: string): void => {
   console.log(line);
 };
 const datastore = isInDatastore ? await startPostgres() : undefined;
-const result = await (isEndurance ? runEndurance : runChaos)({
-  directory,
-  seed,
-  seconds: minutes * 60,
-  nodes,
-  datastore,
-  print,
-});
+const options = { directory, seed, seconds: minutes * 60, nodes, datastore, print };
+const result = await (isEndurance ? runEndurance({ ...options, isMemoryRun }) : runChaos(options));
 await datastore?.stop();
 report(result);
 if ("trends" in result) console.log(`FIGURES ${figuresOf(result as EnduranceResult)}`);
@@ -127,7 +126,8 @@ if (problems.length === 0) {
   writeFileSync(path.join(directory, "events.txt"), `${[...lines, ...problems].join("\n")}\n`);
   for (const problem of problems) console.error(`PROBLEM: ${problem}`);
   console.error(`seed ${seed} FAILED; data, history.json and events.txt are in ${directory}`);
-  const flags = `${isInDatastore ? " --datastore" : ""}${isEndurance ? " --endurance" : ""}`;
+  const kind = isMemoryRun ? " --memory" : " --endurance";
+  const flags = `${isInDatastore ? " --datastore" : ""}${isEndurance ? kind : ""}`;
   console.error(`again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}${flags}`);
 }
 process.exit(problems.length === 0 ? 0 : 1);

@@ -2,7 +2,10 @@
  * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process.
  * For tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
  */
+import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { describeError, exitCodeOf } from "@quipu/platform/process/exit";
 import { type Command, defaultLimits, eachKey, operationsOf } from "@quipu/state";
 import { type SettingName, settingNames, settings } from "quipudb/config/settings";
@@ -17,13 +20,16 @@ export type FaultCommand =
   /** Commands on this key throw while they are applied. */
   | { readonly type: "failpoint"; readonly key: string }
   /** Blocks the event loop for this long, like a long garbage collection. */
-  | { readonly type: "block"; readonly ms: number };
+  | { readonly type: "block"; readonly ms: number }
+  /** Collects all garbage, and writes the number of bytes that are still in use to this file. */
+  | { readonly type: "measure"; readonly file: string };
 
 const commandSchema: z.ZodType<FaultCommand> = z.discriminatedUnion("type", [
   z.object({ type: z.literal("disk"), state: z.enum(["good", "full", "failing", "hung"]) }),
   z.object({ type: z.literal("clock"), offsetMs: z.number(), rate: z.number().positive() }),
   z.object({ type: z.literal("failpoint"), key: z.string() }),
   z.object({ type: z.literal("block"), ms: z.number().nonnegative() }),
+  z.object({ type: z.literal("measure"), file: z.string() }),
 ]);
 
 function carryOut(ports: FaultPorts, command: FaultCommand): void {
@@ -41,7 +47,22 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
       // Unlike a busy loop, this leaves the CPU to other processes.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.ms);
       return;
+    case "measure":
+      writeFileSync(command.file, String(liveBytes()));
+      return;
   }
+}
+
+let collectGarbage: (() => void) | undefined;
+
+function liveBytes(): number {
+  setFlagsFromString("--expose-gc");
+  collectGarbage ??= runInNewContext("gc") as () => void;
+  // Buffers are freed in the background, and the second collection waits for that.
+  collectGarbage();
+  collectGarbage();
+  const { heapUsed, external } = process.memoryUsage();
+  return heapUsed + external;
 }
 
 /**

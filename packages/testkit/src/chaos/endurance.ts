@@ -1,6 +1,7 @@
 /**
  * An endurance run: the chaos test with a steady mixed load, while shards split and merge. In its first quarter any
  * process may be killed. After that the first node keeps running, so that a leak would show in its resources.
+ * A memory run keeps that node from the start, and also measures its live memory.
  */
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
@@ -9,22 +10,27 @@ import type { ChaosCluster } from "./chaos-cluster.ts";
 import { type ChaosOptions, type ChaosResult, runChaos } from "./chaos.ts";
 import { drawFault, type Fault, faultsOf, kill } from "./faults.ts";
 import { Ledger, patienceMs } from "./ledger.ts";
-import { type Sample, sampleDatabase, sampleProcess, type Trend, trendsOf } from "./resources.ts";
+import type { Admissions } from "./plan-ledger.ts";
+import { type Sample, sampleDatabase, sampleLiveMemory, sampleProcess, type Trend, trendsOf } from "./resources.ts";
 
 export interface EnduranceResult extends ChaosResult {
   /** The average over the whole run, including its outages. */
   readonly requestsPerSecond: number;
+  readonly admissions: Admissions;
   readonly trends: readonly Trend[];
 }
 
-/** Some calls make two requests. */
-const callsPerSecond = 500;
+/** Some calls make two requests, and most of those with leases make none. */
+const callsPerSecond = 600;
 const requestsPerSecondMin = 500;
 const quietMs = 10_000;
 
-export async function runEndurance(
-  options: Omit<ChaosOptions, "series" | "loadOf" | "environment">,
-): Promise<EnduranceResult> {
+export interface EnduranceOptions extends Omit<ChaosOptions, "series" | "loadOf" | "environment"> {
+  /** Forced collections lower the resident memory, so other runs do without them. */
+  readonly isMemoryRun: boolean;
+}
+
+export async function runEndurance(options: EnduranceOptions): Promise<EnduranceResult> {
   const samples: Sample[] = [];
   let ledger: Ledger | undefined;
   let startMs = 0;
@@ -38,31 +44,36 @@ export async function runEndurance(
     const survivable = [...all.filter(({ endsProcesses }) => endsProcesses !== true), ...others];
     for (let round = 0; progress() < 1 && ledger?.problems.length === 0; round++) {
       const isWatched = progress() > 1 / 4;
-      yield drawFault(random, isWatched ? survivable : all);
+      yield drawFault(random, isWatched || options.isMemoryRun ? survivable : all);
       // Two splits come first. Then splits and merges take turns.
       if (round % 2 === 0) yield round < 4 || round % 4 === 0 ? split : merge;
-      yield { name: "no fault", weight: 0, run: () => (isWatched ? watch(cluster, samples) : delay(quietMs)) };
+      // Each shard takes memory, so all these samples follow a merge.
+      const measuresLive = options.isMemoryRun && round % 4 === 2;
+      const run = (): Promise<void> => (isWatched ? watch(cluster, samples, measuresLive) : delay(quietMs));
+      yield { name: "no fault", weight: 0, run };
       // A problem may end the run after any fault.
       requestsPerSecond = Math.round(((ledger?.requests ?? 0) * 1000) / (performance.now() - startMs));
     }
   }
   const result = await runChaos({
     ...options,
-    // By default, an ended hold is remembered for an hour, so the state would grow until the end of the run.
+    // By default, an ended hold or pass is remembered for an hour, so the state would grow until the end of the run.
     environment: { HOLD_RETENTION_MS: String(patienceMs) },
     series,
     loadOf(nodes, gaps) {
       startMs = performance.now();
-      return (ledger = new Ledger(nodes, options.seed + 1, gaps, callsPerSecond));
+      return (ledger = new Ledger(nodes, options.seed + 1, gaps, { callsPerSecond, seconds: options.seconds }));
     },
   });
   const trends = trendsOf(samples);
+  const admissions = ledger?.admissions ?? { all: 0, leased: 0 };
   const problems = [
     ...new Set(result.problems),
     ...(requestsPerSecond < requestsPerSecondMin ? [`only ${requestsPerSecond} requests per second got a reply`] : []),
+    ...(admissions.leased === 0 ? ["no request was admitted from a lease"] : []),
     ...trends.flatMap(({ resource, medians, isLevel }) => (isLevel ? [] : `${resource} grows: ${medians.join(", ")}`)),
   ];
-  return { ...result, problems, requestsPerSecond, trends };
+  return { ...result, problems, requestsPerSecond, admissions, trends };
 }
 
 const killAnother: Fault = {
@@ -89,12 +100,13 @@ const merge: Fault = {
 };
 
 /** Samples the first node, and the size of the datastore, once a second during a time without faults. */
-async function watch({ nodes, datastore }: ChaosCluster, samples: Sample[]): Promise<void> {
+async function watch({ nodes, datastore }: ChaosCluster, samples: Sample[], measuresLive: boolean): Promise<void> {
   const { server, dataDirectory } = nodes[0] as LocalNode;
   for (let ms = 0; ms < quietMs; ms += 1_000) {
     await delay(1_000);
     if (server.pid !== undefined && server.isRunning) samples.push(sampleProcess(server.pid, dataDirectory));
   }
+  if (measuresLive) samples.push(await sampleLiveMemory(nodes[0] as LocalNode));
   if (datastore === undefined) return;
   samples.push(await sampleDatabase(datastore.endpoints[0] as string));
 }

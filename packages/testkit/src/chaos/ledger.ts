@@ -8,6 +8,7 @@ import { type Client, connect, QuipuError } from "quipudb-client";
 import { delay } from "../delay.ts";
 import type { WriteGaps } from "../write-gaps.ts";
 import type { Load } from "./chaos.ts";
+import { type Admissions, PlanLedger } from "./plan-ledger.ts";
 
 /** Calls that an outage has held back are made up for afterward, at most this many at a time. */
 const callsInFlightMax = 256;
@@ -21,6 +22,12 @@ const passingCodes: readonly string[] = ["ABORTED", "OVERLOADED", "NOQUORUM"];
 
 type Call = (client: Client) => Promise<unknown>;
 
+export interface Pace {
+  readonly callsPerSecond: number;
+  /** The duration of the run. */
+  readonly seconds: number;
+}
+
 export class Ledger implements Load {
   readonly history = [];
   readonly problems: string[] = [];
@@ -31,6 +38,7 @@ export class Ledger implements Load {
   readonly #random: SeededRandom;
   readonly #gaps: WriteGaps;
   readonly #callsPerSecond: number;
+  readonly #plans: PlanLedger;
   readonly #clients: Client[] = [];
   readonly #values = new Map<string, bigint>();
   readonly #inFlight = new Set<Promise<void>>();
@@ -38,11 +46,14 @@ export class Ledger implements Load {
   #isStopping = false;
   #ids = 0;
 
-  /** Each call, as often as its share in twentieths. */
+  /** Each call, as often as its share. */
   readonly #mix: readonly Call[] = (
     [
-      [6, (client) => this.#add(client)],
-      [4, (client) => this.#read(client)],
+      [4, (client) => this.#add(client)],
+      [3, (client) => this.#read(client)],
+      [4, (client) => this.#plans.decideLocally(client)],
+      [2, (client) => this.#plans.decide(client)],
+      [1, (client) => this.#plans.stream(client)],
       [2, (client) => this.#sell(client)],
       [2, (client) => this.#transfer(client)],
       [2, (client) => this.#addTwice(client)],
@@ -53,19 +64,24 @@ export class Ledger implements Load {
     ] satisfies readonly [number, Call][]
   ).flatMap(([share, call]) => Array.from({ length: share }, () => call));
 
-  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, callsPerSecond: number) {
+  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, { callsPerSecond, seconds }: Pace) {
     this.#nodes = nodes;
     this.#random = new SeededRandom(seed);
     this.#gaps = gaps;
     this.#callsPerSecond = callsPerSecond;
+    this.#plans = new PlanLedger(this.#random, seconds, () => this.requests++);
+  }
+
+  get admissions(): Admissions {
+    return this.#plans.admissions;
   }
 
   async start(): Promise<void> {
     const urls = this.#nodes.map(({ server }) => server.url);
     for (let count = 0; count < 2; count++) this.#clients.push(await connect(urls, { requestTimeoutMs: 0 }));
     await this.#anyClient().setRule("stock:", { min: 0 });
-    for (const prefix of ["order:", "script:"])
-      await this.#anyClient().setRule(prefix, { retention: `${patienceMs}ms` });
+    await this.#anyClient().setRule("", { retention: `${patienceMs}ms` });
+    await this.#plans.start(this.#anyClient());
     this.#pacing = this.#pace();
   }
 
@@ -73,14 +89,16 @@ export class Ledger implements Load {
     this.#isStopping = true;
     await this.#pacing;
     await Promise.all(this.#inFlight);
+    // A client books the rest of its leases when it closes.
+    await this.close();
   }
 
   async close(): Promise<void> {
     this.#isStopping = true;
-    await Promise.all(this.#clients.map((client) => client.close()));
+    await Promise.all(this.#clients.splice(0).map((client) => client.close()));
   }
 
-  /** Compares every counter, read through every node, with the ledger. Returns the first differences. */
+  /** Compares every counter and invoice, read through every node, with the ledger. Returns the first differences. */
   async compare(): Promise<readonly string[]> {
     const wrong: string[] = [];
     for (const { name, server } of this.#nodes) {
@@ -90,6 +108,7 @@ export class Ledger implements Load {
         if (found !== expected) wrong.push(`${name}: ${key} is ${found}, but the ledger has ${expected}`);
       };
       await Promise.all([...this.#values].map(check));
+      for (const difference of await this.#plans.compare(client)) wrong.push(`${name}: ${difference}`);
       for (const { id } of await client.holds()) wrong.push(`${name}: hold ${id} is still open`);
       await client.close();
     }

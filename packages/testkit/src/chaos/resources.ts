@@ -3,6 +3,8 @@ import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import type { FaultCommand } from "../fault-node.ts";
 
 /** Amounts by the name of the resource, which includes the unit. */
 export type Sample = Readonly<Record<string, number>>;
@@ -17,6 +19,9 @@ export interface Trend {
 const mebibyte = 2 ** 20;
 /** The last third may exceed the second by this share, or by this amount if that is more. The first is the warm-up. */
 const tolerance = { share: 0.1, amount: 8 };
+export const liveMemory = "live memory (MiB)";
+/** Live memory includes no garbage, so it's judged more strictly: the last third may exceed the first by this much. */
+const liveMebibytesMax = 5;
 
 export function sampleProcess(pid: number, dataDirectory: string): Sample {
   const [, residentKibibytes] = /^VmRSS:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
@@ -25,6 +30,13 @@ export function sampleProcess(pid: number, dataDirectory: string): Sample {
     "disk (MiB)": bytesIn(dataDirectory) / mebibyte,
     "file descriptors": readdirSync(`/proc/${pid}/fd`).length,
   };
+}
+
+/** Measures the heap and the buffers that a full garbage collection leaves in a node that runs `fault-node.ts`. */
+export async function sampleLiveMemory({ server, dataDirectory }: LocalNode): Promise<Sample> {
+  const file = `${dataDirectory}.live-bytes`;
+  await server.tell({ type: "measure", file } satisfies FaultCommand);
+  return { [liveMemory]: Number(readFileSync(file, "utf8")) / mebibyte };
 }
 
 /** The files of a PostgreSQL database never shrink, so they show its peak. The live rows show what the nodes keep. */
@@ -62,7 +74,10 @@ export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
       return Math.round(amounts[amounts.length >> 1] ?? Number.NaN);
     };
     const medians = [medianOf(0), medianOf(1), medianOf(2)] as const;
-    const isLevel = medians[2] - medians[1] <= Math.max(tolerance.amount, tolerance.share * medians[1]);
+    const isLevel =
+      resource === liveMemory
+        ? medians[2] - medians[0] <= liveMebibytesMax
+        : medians[2] - medians[1] <= Math.max(tolerance.amount, tolerance.share * medians[1]);
     return { resource, medians, isLevel };
   });
 }
