@@ -44,6 +44,7 @@ import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkSickNodes, sickRows } from "./bench/groups/sick-nodes.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
+import { benchmarkSimulatedScale } from "./bench/groups/simulated-scale.ts";
 import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
@@ -52,7 +53,7 @@ import { benchmarkBudgetEnds, benchmarkBudgets, benchmarkSpreadHolds } from "./b
 import { benchmarkOtherTransfers, benchmarkPayments, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
-import { hasSection, refusalOfPage, untilQuiet, writeSection } from "./bench/page.ts";
+import { pageGroups, refusalOfPage, staleGroups, untilQuiet, writeSection } from "./bench/page.ts";
 import type { BenchOptions } from "./bench/report.ts";
 import { faults } from "./bench/sick/faults.ts";
 import { systems as sickSystems } from "./bench/sick/systems.ts";
@@ -68,7 +69,7 @@ const groups = {
   once: [besideRedis(benchmarkOnce), "the cost of idempotency keys"],
   scripts: [besideRedis(benchmarkScripts), "rate limiters in Lua vs. Redis"],
   "sorted-sets": [besideRedis(benchmarkSortedSets), "memory of small sorted sets vs. Redis"],
-  clients: [besideRedis(benchmarkClients), "ioredis and the SDK (a target was missed when last measured)"],
+  clients: [besideRedis(benchmarkClients), "ioredis and the SDK"],
   latency: [besideRedis(benchmarkLatency), "one caller of a single server"],
   cpu: [besideRedis(benchmarkCpu), "CPU time of a single server per increment"],
   "large-state": [
@@ -76,10 +77,7 @@ const groups = {
     "ten million counters: memory, latency, backup, start and a new replica vs. Redis",
   ],
   "many-retries": [benchmarkManyRetries, "fifty million idempotency keys: memory, rate and start"],
-  start: [
-    benchmarkStart,
-    "start of the packed server, and sizes of the packages (targets were missed when last measured)",
-  ],
+  start: [benchmarkStart, "start of the packed server, and sizes of the packages"],
   http: [benchmarkHttp, "additions, decisions and forward-auth over HTTP vs. bare Node.js"],
   "http-nodes": [benchmarkHttpNodes, "forward-auth on any node vs. on the leader of the customer's shard"],
   tls: [benchmarkTls, "INCR over TLS vs. Redis"],
@@ -99,17 +97,15 @@ const groups = {
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
   growth: [benchmarkGrowth, "three nodes grow to nine under load; nine nodes vs. three separate clusters"],
   "growth-datastore": [benchmarkDatastoreGrowth, "the same on PostgreSQL"],
+  scale: [benchmarkSimulatedScale, "the work of each node in simulated clusters of 3 to 100 nodes"],
   "full-cluster": [benchmarkFullCluster, "keys and memory of three full nodes that become six, and then nine"],
   "full-datastore": [benchmarkFullDatastore, "the same on PostgreSQL"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos vs. Raft"],
-  datastore: [benchmarkDatastore, "a cluster on PostgreSQL vs. plain SQL (targets were missed when last measured)"],
+  datastore: [benchmarkDatastore, "a cluster on PostgreSQL vs. plain SQL"],
   "datastore-nodes": [benchmarkDatastoreNodes, "commits and statements of its nodes, and their replacement"],
   "datastore-start": [benchmarkDatastoreStart, "its start on an empty disk with ten million counters vs. Redis"],
-  "engine-services": [
-    benchmarkServices,
-    "logs in etcd and ZooKeeper vs. a lock per key there (a target was missed when last measured)",
-  ],
+  "engine-services": [benchmarkServices, "logs in etcd and ZooKeeper vs. a lock per key there"],
   "engine-switch": [benchmarkEngineSwitch, "time without a write while the log switches its engine"],
   plans: [benchmarkPlans, "decisions under five limits vs. Lua in Redis and a function in PostgreSQL"],
   "plans-shared": [benchmarkSharedLimit, "decisions with a limit that all customers share vs. without"],
@@ -125,14 +121,8 @@ const groups = {
   transfers: [benchmarkTransfers, "transactions vs. PostgreSQL"],
   payments: [benchmarkPayments, "transfers with idempotency keys, refusals and busy accounts vs. PostgreSQL"],
   "transfers-others": [benchmarkOtherTransfers, "transactions vs. etcd and Redis' MULTI"],
-  holds: [
-    benchmarkHolds,
-    "hold and settle vs. Lua in Redis and statements in PostgreSQL (a target was missed when last measured)",
-  ],
-  locks: [
-    benchmarkLocks,
-    "lock and unlock vs. etcd's lock service and ZooKeeper's recipe (a target was missed when last measured)",
-  ],
+  holds: [benchmarkHolds, "hold and settle vs. Lua in Redis and statements in PostgreSQL"],
+  locks: [benchmarkLocks, "lock and unlock vs. etcd's lock service and ZooKeeper's recipe"],
   "transaction-costs": [benchmarkTransactionCosts, "the commit protocols, one shard, and a hot counter"],
   raft: [benchmarkCores, "the consensus cores alone, in memory"],
   groups: [benchmarkGroups, "1,000 idle consensus groups; twelve busy ones vs. one"],
@@ -141,12 +131,9 @@ const groups = {
     "memory of the limit, the period and the closed windows of each of a million customers",
   ],
   "open-holds": [benchmarkOpenHolds, "memory of a million holds, and increments while they are open"],
-  steps: [
-    benchmarkSteps,
-    "how long other clients wait for the largest requests (the target was missed when last measured)",
-  ],
+  steps: [benchmarkSteps, "how long other clients wait for the largest requests"],
   "standby-lag": [benchmarkStandbyLag, "the lag of a standby cluster"],
-  import: [benchmarkImport, "a million counters from Redis (the target was missed when last measured)"],
+  import: [benchmarkImport, "a million counters from Redis"],
   history: [benchmarkHistory, "the history of one counter, among 100 million additions"],
   outbox: [benchmarkOutbox, "how soon counters follow transactions in PostgreSQL"],
 } satisfies Record<string, readonly [Benchmark, string]>;
@@ -159,8 +146,9 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--write] [OPTIONS]
 
   --only   which groups (default: all)
 ${described.map(([name, what]) => `             ${name.padEnd(19)} ${what}`).join("\n")}
-  --write  writes the tables into docs/benchmarks.md; needs an idle machine.
-           Without --only, it runs all groups of that page, which takes hours
+  --write  writes each group's main rows into docs/benchmarks.md as soon as it ends; needs an idle machine.
+           Without --only, it runs the groups that the page lacks for this commit, so it resumes after Ctrl-C.
+           All of them take about two and a half hours with --pairs 3
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cluster: 3, 5, or 1 for a single process in its place (default 3)
@@ -228,8 +216,7 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[] |
     process.exit(0);
   }
   const only = chosen("group", values.only, Object.keys(groups)) as readonly GroupName[] | undefined;
-  if (values.write && only?.every(hasSection) === false)
-    usage(`--write: docs/benchmarks.md has no section for ${only.filter((name) => !hasSection(name)).join(", ")}`);
+  if (values.write) chosen("group in docs/benchmarks.md", values.only, pageGroups());
   const rows = chosen("row", values.rows, sickRows);
   const systems = chosen(
     "system",
@@ -252,11 +239,14 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal
 // Each server and each directory has a listener for the exit.
 process.setMaxListeners(0);
 
-const refusal = writes ? refusalOfPage(options) : undefined;
-if (refusal !== undefined) usage(refusal);
-const all = Object.keys(groups) as GroupName[];
-for (const name of only ?? (writes ? all.filter(hasSection) : all)) {
-  if (writes) await untilQuiet();
-  await groups[name][0](options);
-  if (writes) writeSection(name, testedCommit(path.resolve(import.meta.dirname, "..")));
-}
+if (writes) {
+  const refusal = refusalOfPage(options);
+  if (refusal !== undefined) usage(refusal);
+  const commit = testedCommit(path.resolve(import.meta.dirname, ".."), "product") ?? usage("commit your changes first");
+  for (const name of only ?? (staleGroups(commit) as readonly GroupName[])) {
+    await untilQuiet();
+    await groups[name][0](options);
+    writeSection(name, commit);
+  }
+  console.log(`\nGroups whose figures are not from ${commit}: ${staleGroups(commit).join(",") || "none"}`);
+} else for (const name of only ?? (Object.keys(groups) as GroupName[])) await groups[name][0](options);

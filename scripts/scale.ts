@@ -1,4 +1,4 @@
-/** `npm run scale`: prints the tables of docs/design/scale.md, which count what the nodes of simulated clusters do. */
+/** `npm run scale`: counts what the nodes of simulated clusters do (docs/design/scale.md). */
 import { parseArgs } from "node:util";
 import { additionsPerSecond, type Count, CountedCluster, countNames, type Routing } from "@quipu/simulator/testing";
 

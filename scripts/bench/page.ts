@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { setTimeout as pause } from "node:timers/promises";
+import { groupsOf, originsOf, withFigures } from "./page-text.ts";
 import { type BenchOptions, printed } from "./report.ts";
 
 const pairsMin = 3;
@@ -33,30 +34,27 @@ export async function untilQuiet(): Promise<void> {
 }
 
 const page = new URL("../../docs/benchmarks.md", import.meta.url);
-const sectionOf = (group: string): RegExp => new RegExp(`(?<=<!-- ${group} -->\n).*?(?=<!-- end -->)`, "s");
+const readPage = (): string => readFileSync(page, "utf8");
 
-/** True if the page has a place for the tables of this group. */
-export function hasSection(group: string): boolean {
-  return sectionOf(group).test(readFileSync(page, "utf8"));
+/** Returns the groups of the page, in its order. */
+export function pageGroups(): readonly string[] {
+  return groupsOf(readPage());
 }
 
-/** Replaces the tables of one group by everything that was printed since the last call. */
+/** Returns those whose figures are from another commit. */
+export function staleGroups(commit: string): readonly string[] {
+  const origins = originsOf(readPage());
+  return pageGroups().filter((group) => origins.get(group)?.commit !== commit);
+}
+
+/** Replaces the tables of one group by what was printed since the last call. */
 export function writeSection(group: string, commit: string): void {
   const flags = process.argv
     .slice(2)
     .join(" ")
-    .replaceAll(/ ?--write| ?--only[ =]\S+/g, "");
+    .replaceAll(/ ?--write| ?--only[ =]\S+/g, "")
+    .trim();
   const cpus = os.cpus();
-  const origin = [
-    new Date().toISOString().slice(0, 10),
-    `commit ${commit}`,
-    `${cpus.length} cores (${cpus[0]?.model})`,
-    `Node.js ${process.versions.node}`,
-  ];
-  const command = `npm run bench -- --only ${group} ${flags.trim()}`.trim();
-  const section = `${printed.splice(0).join("\n").trimEnd()}\n\n*${origin.join(", ")}: \`${command}\`*\n\n`;
-  writeFileSync(
-    page,
-    readFileSync(page, "utf8").replace(sectionOf(group), () => section),
-  );
+  const machine = `${cpus.length} cores (${cpus[0]?.model}), Node.js ${process.versions.node}`;
+  writeFileSync(page, withFigures(readPage(), group, printed.splice(0).join("\n"), { flags, commit, machine }));
 }

@@ -99,7 +99,7 @@ async function contendWith(others: readonly Rival[], options: BenchOptions): Pro
   } finally {
     await cluster.stop();
   }
-  print("\n### One caller, one call at a time\n\n| store | client | p50 ms: median (range) | p99 ms | target p50 |");
+  print("\n### One caller, one call at a time\n\n| store | client | p50 ms | p99 ms | target p50 |");
   print(`|---|---|--:|--:|--:|\n${aloneRows.join("\n")}`);
 }
 

@@ -256,8 +256,10 @@ function loadOf(perSecond: number): string {
 }
 
 function printHead(title = "Three nodes"): void {
-  print(`\n### ${title}: median (range)\n`);
-  print("| load | metric | Quipu | baseline | its result | ratio | target | max. CPU steal, cores | rounds repeated |");
+  print(`\n### ${title}\n`);
+  print(
+    "| load | metric | Quipu | compared with | baseline | ratio | target | max. CPU steal, cores | rounds repeated |",
+  );
   print("|---|---|--:|---|--:|--:|--:|--:|--:|");
 }
 

@@ -66,6 +66,8 @@ async function compare(python: PythonLoad, { pairs, scale }: BenchOptions): Prom
       costs.push(`| ${what}, ${name} | ${cells.join(" | ")} |`);
     }
   }
-  print(`\n| CPU time of Python for each call, µs | Quipu | redis-py |\n|---|--:|--:|\n${costs.join("\n")}`);
+  print(
+    `\n### CPU time of Python for each call, µs\n\n| workload | Quipu | redis-py |\n|---|--:|--:|\n${costs.join("\n")}`,
+  );
   return decided;
 }
