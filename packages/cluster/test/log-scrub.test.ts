@@ -13,8 +13,11 @@ test("the log gets its turn although other files are being read whenever it asks
   const scrub = new LogScrub({ wal, metadata: {}, scrubber, clock, onDamage: undefined, onFatal: expect.unreachable });
   onTestFinished(() => scrub.close());
   let others = 0;
+  const readOthers = async (): Promise<void> => {
+    for (; others < 20; others++) await scrubber.run(clock, () => sleep(clock, 1_000));
+  };
+  void readOthers();
   for (let passedMs = 0; passedMs < 20_000; passedMs += 50) {
-    if (scrubber.isFree) void scrubber.run(clock, () => (others++, sleep(clock, 1_000)));
     clock.advance(50);
     await clock.settle();
   }

@@ -78,8 +78,9 @@ interface Tracked {
   ownUpload: number | undefined;
   /** The register for which the blobs were last collected. */
   collected: Published | undefined;
-  /** The time of the last scrub of a published checkpoint, and the upload that a scrub has found damaged. */
+  /** The end of the last scrub. It is infinite while one waits or runs. */
   scrubbedMs: number;
+  /** The upload that a scrub has found damaged. */
   damagedUpload: number | undefined;
   /** The size of the log at the last scrub. */
   logBytes: number;
@@ -184,14 +185,14 @@ export class CheckpointPublisher {
   }
 
   /** Starts to read the newest checkpoint and the log. No pass waits for that. */
-  #scrubIfDue(shard: number, { checkpoints, damagedUpTo = 0 }: Published, tracked: Tracked): void {
+  #scrubIfDue(shard: number, { checkpoints }: Published, tracked: Tracked): void {
     const { topology, shards, scrubber, clock } = this.#options;
     const upload = checkpoints.at(-1)?.upload;
     if (upload !== undefined && upload === tracked.damagedUpload) {
       const next = "This node will replace it with its own state: keep the node running until then";
       return this.#loop.alarm(`shard ${shard}: checkpoint ${upload} in the datastore is damaged. ${next}`);
     }
-    if (!scrubber.isFree || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
+    if (clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
     const sizes = [...shards.entries()].map(
       ([each, replica]) =>
         (publishedOf(topology.state, each).checkpoints.at(-1)?.bytes ?? 0) +
@@ -200,13 +201,22 @@ export class CheckpointPublisher {
     const bytes = sizes.reduce((sum, size) => sum + size + shardScrubBytes, 0);
     this.#scrubIntervalMs = scrubber.intervalMsFor(scrubCostFactor * bytes);
     if (clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
-    tracked.scrubbedMs = clock.monotonicMs();
-    const scrub = async (pace: (bytes: number) => Promise<void>): Promise<void> => {
-      const paced = (count: number): Promise<void> => pace(count).then(() => this.#closed.signal.throwIfAborted());
-      if (upload !== undefined && !(await tracked.blobs.isIntact(upload, paced))) tracked.damagedUpload = upload;
-      tracked.logBytes = await this.#scrubLog(shard, Math.max(checkpoints[0]?.position ?? 0, damagedUpTo), paced);
-    };
-    void this.#loop.attempt(() => scrubber.run(clock, scrub), shard);
+    tracked.scrubbedMs = Infinity;
+    void scrubber.run(clock, async (pace) => {
+      await this.#loop.attempt(() => this.#scrub(shard, tracked, pace), shard);
+      tracked.scrubbedMs = clock.monotonicMs();
+    });
+  }
+
+  async #scrub(shard: number, tracked: Tracked, pace: (bytes: number) => Promise<void>): Promise<void> {
+    const { topology, member } = this.#options;
+    // The wait for the turn may have been long.
+    if (this.#loop.isClosed || topology.map?.hasEnded(shard) !== false || topology.leaderOf(shard) !== member) return;
+    const { checkpoints, damagedUpTo = 0 } = publishedOf(topology.state, shard);
+    const upload = checkpoints.at(-1)?.upload;
+    const paced = (count: number): Promise<void> => pace(count).then(() => this.#closed.signal.throwIfAborted());
+    if (upload !== undefined && !(await tracked.blobs.isIntact(upload, paced))) tracked.damagedUpload = upload;
+    tracked.logBytes = await this.#scrubLog(shard, Math.max(checkpoints[0]?.position ?? 0, damagedUpTo), paced);
   }
 
   /** Reads the log above a position from the datastore, and not from this node's cache. Resolves to its size. */

@@ -17,7 +17,7 @@ export interface LogScrubOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-/** The pause while damage lasts, or while other files have the turn. */
+/** The pause while damage lasts. */
 const soonMs = 2_000;
 
 export class LogScrub {
@@ -28,22 +28,20 @@ export class LogScrub {
   constructor(options: LogScrubOptions) {
     this.#options = options;
     const { wal, scrubber, clock, onFatal } = options;
-    const intervalMs = (): number =>
-      scrubber.isAwaited || scrubber.otherDamaged > 0 ? soonMs : scrubber.intervalMsFor(wal.sizeBytes);
+    const intervalMs = (): number => (scrubber.otherDamaged > 0 ? soonMs : scrubber.intervalMsFor(wal.sizeBytes));
     this.#loop = new Controller({ clock, onFatal }, { name: "scrub", intervalMs, reconcile: () => this.#reconcile() });
   }
 
   async close(): Promise<void> {
     this.#closed.abort(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#loop.close();
-    Object.assign(this.#options.scrubber, { otherDamaged: 0, isAwaited: false });
+    this.#options.scrubber.otherDamaged = 0;
   }
 
   async #reconcile(): Promise<void> {
     const { wal, scrubber } = this.#options;
     const before = scrubber.otherDamaged;
-    scrubber.isAwaited = before === 0 && scrubber.isBusy;
-    if (before === 0 && !scrubber.isAwaited) await this.#readFiles();
+    if (before === 0) await this.#readFiles();
     const damage = wal.retireDamaged();
     scrubber.otherDamaged = damage.length;
     for (let left = before; left > damage.length; left--) scrubber.countRepair();
@@ -54,8 +52,11 @@ export class LogScrub {
 
   async #readFiles(): Promise<void> {
     const { wal, metadata, scrubber, clock } = this.#options;
-    const ofLog = await scrubber.run(clock, (pace) =>
-      wal.scrub((bytes) => pace(bytes).then(() => this.#closed.signal.throwIfAborted())),
+    const { signal } = this.#closed;
+    const ofLog = await scrubber.run(
+      clock,
+      (pace) => wal.scrub((bytes) => pace(bytes).then(() => signal.throwIfAborted())),
+      signal,
     );
     for (const damage of [...ofLog, (await metadata.scrub?.()) ?? []].flat()) {
       this.#report(`${damage}. Rewriting it from memory`);

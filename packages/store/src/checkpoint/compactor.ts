@@ -6,6 +6,7 @@ import { type Clock, hasCode, QuipuError, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
+import type { ScrubPace } from "../files/scrubber.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
 import { bytesOf, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
@@ -45,6 +46,8 @@ export interface CompactorOptions {
 interface Lane {
   /** Does one piece of work. Resolves to false if there was none. */
   readonly step: (manifest: Manifest, pins: Pins) => Promise<boolean>;
+  /** How many of the node's {@link compactionsMax} it takes. Work that mostly waits needs none. */
+  readonly slots: 0 | 1;
   running: Promise<void> | undefined;
   mayHaveWork: boolean;
   /** True if the last failure was that no compaction fitted on the disk, so that nothing was tried. */
@@ -77,6 +80,7 @@ const damageReportMs = 5_000;
 export class Compactor {
   readonly #options: CompactorOptions;
   readonly #abort = new AbortController();
+  readonly #checking: Lane;
   readonly #scrubbing: Lane;
   readonly #repairing: Lane;
   readonly #lanes: readonly Lane[];
@@ -86,37 +90,40 @@ export class Compactor {
    */
   #horizon: Horizon | undefined;
   /** The names of the files that the present round has not checked yet. */
-  #toVerify: Set<string>;
+  #toVerify = new Set<string>();
+  /** The names of the files in which damage is suspected, or may be from before the start. They wait for no turn or pause. */
+  #suspects: Set<string>;
   #scrubbedMs = -Infinity;
   #nextScrubMs: number;
   #nextReportMs = -Infinity;
   #hasDamage = false;
-  /** True if the present round looks for damage that is suspected, or may be from before the start. It has no pauses. */
-  #isUrgent = true;
   /** The holes of the damaged files, by the error that has reported each. */
   readonly #holes = new WeakMap<QuipuError, readonly Hole[]>();
   #failedRepairs = 0;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
-    const lane = (step: Lane["step"]): Lane => ({
+    const lane = (step: Lane["step"], slots: Lane["slots"] = 1): Lane => ({
       step,
+      slots,
       running: undefined,
       mayHaveWork: true,
       lacksRoom: false,
       failures: 0,
       notBeforeMs: -Infinity,
     });
-    this.#scrubbing = lane((manifest, pins) => this.#scrub(manifest, pins));
-    this.#repairing = lane((_, pins) => this.#repair(pins));
+    this.#checking = lane((manifest, pins) => this.#verifyNext(this.#suspects, manifest, pins));
+    this.#scrubbing = lane((_, pins) => this.#scrub(pins), 0);
+    this.#repairing = lane((_, pins) => this.#repair(pins), 0);
     this.#lanes = [
       lane((manifest, pins) => this.#compactState(manifest, pins)),
       lane((_, pins) => this.#compactRetained(pins)),
+      this.#checking,
       this.#scrubbing,
       this.#repairing,
     ];
     // The load has read the other files.
-    this.#toVerify = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
+    this.#suspects = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
     for (const open of retainedFilesOf(options.machine)) open.isUnchecked = true;
     this.#nextScrubMs = options.clock.monotonicMs() + options.store.scrubIntervalMs;
   }
@@ -149,7 +156,8 @@ export class Compactor {
   poll(): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#horizon === undefined) return;
-    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs || this.#toVerify.size > 0;
+    this.#checking.mayHaveWork = this.#suspects.size > 0;
+    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs;
     const hadDamage = this.#hasDamage;
     this.#repairing.mayHaveWork = this.#hasDamage = this.#report();
     // Compactions have skipped the damaged files.
@@ -187,23 +195,24 @@ export class Compactor {
     const { signal } = this.#abort;
     while (lane.mayHaveWork) {
       if (store.room !== undefined) await store.room.measure();
-      if (signal.aborted || isHeld() || store.compactions >= compactionsMax) return;
+      if (signal.aborted || isHeld() || store.compactions + lane.slots > compactionsMax) return;
       const pins = store.pin();
-      store.compactions++;
+      store.compactions += lane.slots;
       lane.mayHaveWork = false;
+      let manifest: Manifest | undefined;
       try {
-        const manifest = await store.manifest(shard);
+        manifest = await store.manifest(shard);
         if (manifest !== undefined && (await lane.step(manifest, pins))) lane.mayHaveWork = true;
         lane.failures = 0;
       } catch (error) {
         lane.mayHaveWork = true;
         lane.notBeforeMs = clock.monotonicMs() + Math.min(retryMsMax, retryMsMin * 2 ** lane.failures++);
         lane.lacksRoom = error instanceof NoRoom;
-        if (isStoreDamage(error)) this.#nextScrubMs = -Infinity;
+        if (isStoreDamage(error) && manifest !== undefined) this.#suspects = namesIn(manifest);
         if (!hasCode(error, "SHUTTING_DOWN")) onFailure(error);
         return;
       } finally {
-        store.compactions--;
+        store.compactions -= lane.slots;
         while (isHeld() && !this.#abort.signal.aborted) await sleep(clock, heldPauseMs);
         pins.release();
       }
@@ -261,7 +270,7 @@ export class Compactor {
     const damaged = damagedFilesOf(machine);
     pins.add(damaged.map(({ file }) => file));
     let isRepaired = true;
-    for (const open of damaged) if (!(await this.#slowly(() => this.#repairFile(open, pins)))) isRepaired = false;
+    for (const open of damaged) if (!(await this.#repairFile(open, pins))) isRepaired = false;
     this.#failedRepairs = isRepaired ? 0 : this.#failedRepairs + 1;
     if (isRepaired) return false;
     const pauseMs = Math.min(repairPauseMsMax, retryMsMin * 2 ** (this.#failedRepairs - 1));
@@ -292,13 +301,6 @@ export class Compactor {
     await this.#replaceRetained([open], await writePatched(options, file, holes, patches.files, this.#safeHorizon));
     store.scrubber.countRepair();
     return true;
-  }
-
-  /** Runs work that mostly waits, and so must not keep other shards from compacting. */
-  async #slowly<Result>(action: () => Promise<Result>): Promise<Result> {
-    const { store } = this.#options;
-    store.compactions--;
-    return await action().finally(() => store.compactions++);
   }
 
   /** Replaces adjacent files by the `written` ones, unless other work has replaced one of them meanwhile. */
@@ -351,32 +353,43 @@ export class Compactor {
     return store.update(shard, changed, committed);
   }
 
-  async #scrub(manifest: Manifest, pins: Pins): Promise<boolean> {
-    const { store, machine, clock, onDamage } = this.#options;
-    const files = filesOf(manifest);
-    if (clock.monotonicMs() >= this.#nextScrubMs) return await this.#beginRound(files);
-    const file = files.find(({ name }) => this.#toVerify.has(name));
-    if (file === undefined) this.#toVerify.clear();
-    if (file === undefined || (!this.#isUrgent && !store.scrubber.isFree)) return false;
+  /** Begins a round or checks its next file, when it is this shard's turn. No file is pinned during the wait. */
+  async #scrub(pins: Pins): Promise<boolean> {
+    const { store, shard, clock } = this.#options;
+    if (this.#toVerify.size === 0 && clock.monotonicMs() < this.#nextScrubMs) return false;
+    const step = async (pace: ScrubPace): Promise<boolean> => {
+      const manifest = await store.manifest(shard);
+      if (manifest === undefined) return false;
+      if (this.#toVerify.size === 0) return await this.#beginRound(manifest);
+      return await this.#verifyNext(this.#toVerify, manifest, pins, pace);
+    };
+    return await store.scrubber.run(clock, step, this.#abort.signal);
+  }
+
+  /** Checks one of the named files, and takes it off the list. Resolves to false if the manifest has none of them. */
+  async #verifyNext(names: Set<string>, manifest: Manifest, pins: Pins, pace?: ScrubPace): Promise<boolean> {
+    const { store, machine, onDamage } = this.#options;
+    const { signal } = this.#abort;
+    const file = filesOf(manifest).find(({ name }) => names.has(name));
+    if (file === undefined) {
+      names.clear();
+      return false;
+    }
     pins.add([file]);
-    await this.#verify(file).catch((error: unknown) => {
+    await store.verify(file, signal, pace).catch((error: unknown) => {
       if (!isStoreDamage(error)) throw error;
       if (file.index !== undefined) this.#report();
-      else if (!this.#abort.signal.aborted) onDamage(file, error);
+      else if (!signal.aborted) onDamage(file, error);
     });
-    this.#toVerify.delete(file.name);
+    names.delete(file.name);
     for (const open of retainedFilesOf(machine)) if (open.file.name === file.name) open.isUnchecked = false;
     return true;
   }
 
   /** Notes the files to check, and checks the manifest. */
-  async #beginRound(files: readonly StateFile[]): Promise<true> {
+  async #beginRound(manifest: Manifest): Promise<true> {
     const { store, shard, clock, onDamage } = this.#options;
-    // A round that has not ended goes on, or its last files might never be read.
-    if (this.#toVerify.size === 0 || this.#nextScrubMs === -Infinity) {
-      this.#isUrgent = this.#nextScrubMs === -Infinity;
-      this.#toVerify = new Set(files.map(({ name }) => name));
-    }
+    this.#toVerify = namesIn(manifest);
     this.#scrubbedMs = clock.monotonicMs();
     this.#nextScrubMs = this.#scrubbedMs + store.scrubIntervalMs;
     const damage = await store.checkManifest(shard);
@@ -386,13 +399,10 @@ export class Compactor {
     store.scrubber.countRepair();
     return true;
   }
+}
 
-  #verify(file: StateFile): Promise<void> {
-    const { store, clock } = this.#options;
-    const { signal } = this.#abort;
-    if (this.#isUrgent) return store.verify(file, signal);
-    return this.#slowly(() => store.scrubber.run(clock, (pace) => store.verify(file, signal, pace)));
-  }
+function namesIn(manifest: Manifest): Set<string> {
+  return new Set(filesOf(manifest).map(({ name }) => name));
 }
 
 /** Returns the machine's files of retained entries that are known to be damaged. */
