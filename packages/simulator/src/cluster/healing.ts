@@ -208,7 +208,8 @@ export class Healing {
         }
         if (this.#options.isUpgrading()) return;
         if (!this.#evictOnce() || !this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
-        this.#damageOnce();
+        // Damage is a fault, so the time without faults begins again.
+        if (this.#damageOnce()) this.#sinceUs = scheduler.nowUs;
         load.finish?.();
         if (!load.isResolved) return;
         this.#step = "quiet";
@@ -275,11 +276,11 @@ export class Healing {
 
   /**
    * Damages files before the last requests: on all nodes in different places if that is possible, or else on one. During
-   * the faults, the other nodes are seldom sound enough for that.
+   * the faults, the other nodes are seldom sound enough for that. Returns true if this call has damaged any.
    */
-  #damageOnce(): void {
+  #damageOnce(): boolean {
     const { swarm, random, chains } = this.#options;
-    if (swarm.badBlocks === 0 || this.#hasDamaged) return;
+    if (swarm.badBlocks === 0 || this.#hasDamaged) return false;
     const living = this.#living;
     const areSound = living.length > 1 && !living.some(({ isUnsound }) => isUnsound);
     const places = areSound
@@ -303,10 +304,11 @@ export class Healing {
       this.#hasDamaged = true;
       living[0]?.met("all replicas damaged");
     }
-    if (this.#hasDamaged) return;
+    if (this.#hasDamaged) return true;
     const [host, ...others] = shuffled(living, random);
     // Shard 0 is on every node.
     this.#hasDamaged = others.some(({ isUnsound }) => !isUnsound) && host?.damageBlock(0) === true;
+    return this.#hasDamaged;
   }
 
   /** True if all nodes serve, have applied everything and are voters again, and nothing is in progress. */
