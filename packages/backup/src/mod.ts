@@ -33,6 +33,7 @@ export { type FoundHistory, readHistory } from "./history/archived-history.ts";
 export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
 export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
 export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recovery.ts";
+export { exportBackup } from "./restore/export.ts";
 export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport, restoreStates } from "./restore/restore.ts";

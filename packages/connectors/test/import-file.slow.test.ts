@@ -44,7 +44,7 @@ async function textOf(reader: QuipuReader, format: FileFormat): Promise<string> 
 }
 
 const load = ({ client: target }: TestQuipu, file: string, format: FileFormat, overwrites = false): Promise<Report> =>
-  InputFile.with(file, (input) => importFile({ target, input, format, overwrites }));
+  InputFile.with(file, (input) => importFile({ targetOf: () => Promise.resolve(target), input, format, overwrites }));
 
 const sorted = (text: string): readonly string[] => text.split("\n").toSorted();
 

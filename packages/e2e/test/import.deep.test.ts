@@ -139,7 +139,7 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
     await shell("old -n 2 MSET credit 255 plan 2; redis -n 2 INCR credit");
     expect(await quipu(...words)).toMatchObject({ code: 0 });
     expect(await shell("redis --raw -n 2 MGET credit plan invoice:1; redis --raw EXISTS credit")).toBe("256\n2\n9\n0");
-    expect(await quipu("export")).toMatchObject({ ...refused, stdout: "" });
+    expect(await quipu("export", "--format", "csv")).toMatchObject({ ...refused, stdout: "" });
     expect(await quipu("export", "--prefix", "other")).toMatchObject({ code: 0 });
     await shell("quipu export --database 2 two.jsonl && quipu import two.jsonl --database 3");
     await shell("quipu export --database 3 --format redis | old --pipe");

@@ -30,6 +30,7 @@ export type Effect =
   | "ended hold found on disk"
   | "damaged file repaired"
   | "backup restored"
+  | "export imported"
   | "missing counter began at a floor"
   | "dump adopted"
   | "archive complete"

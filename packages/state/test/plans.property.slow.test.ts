@@ -27,6 +27,7 @@ const events: readonly string[] = [
   ),
   ...["lease: ALLOWED", "lease: WAIT", "lease: NEVER", "a lease is charged", "a charge is corrected"],
   ...["erase: HELD", "a node that dies between its steps", "an overdue ticket or part"],
+  "export with open passes",
 ];
 
 test("decisions are the model's, and keep the promises of plans", () => {

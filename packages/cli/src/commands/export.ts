@@ -1,4 +1,4 @@
-/** `quipu export`: writes counters, strings, hashes, sets, sorted sets and rules, or the windows of counters, to standard output or a file. */
+/** `quipu export`: writes all data, the keys and rules of one database, or the windows of counters, to standard output or a file. */
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { invalidConfiguration } from "@quipu/core";
@@ -27,7 +27,7 @@ interface ExportCommandOptions {
 
 export function exportCommand(): Command {
   return new Command("export")
-    .description("export keys and rules, or usage per window, to a file")
+    .description("export all data, some keys, or usage per window, to a file")
     .argument("[FILE]", "output file; - for standard output", "-")
     .option("--prefix <PREFIX>", "export only keys and rules with this prefix", "")
     .addOption(
@@ -40,20 +40,23 @@ export function exportCommand(): Command {
     )
     .option("--after <TIME>", "with --windows: only windows that end after this time, such as 2027-02-01 (UTC)")
     .option("--until <TIME>", "with --windows: only windows that end by this time")
-    .addOption(databaseOption("database to export; required if any other than 0 has keys"))
+    .addOption(databaseOption("export only the keys and rules of this database"))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addHelpText(
       "after",
       `
-quipu import reads jsonl and csv, but only jsonl includes rules and plans.
-Clients can keep writing: up to 512 counters with the same {hash tag} are read
-at one point in time, and other keys may be read at different times.
+By default, the export is complete: one moment of all databases, with holds,
+grants, idempotency keys, closed windows, plans and users. It needs an admin, an
+HTTP endpoint, memory for the largest shard, and room for a backup in TMPDIR.
+
+With --prefix, --database or another format than jsonl, it has only keys and, in
+jsonl, rules and plans. These are not read at one moment.
 
 --windows requires an HTTP endpoint. Invoice only rows whose state is final. The
 output is complete only if the last row's state is end.
 
 Examples:
-  quipu export counters.jsonl
+  quipu export all.jsonl
   quipu export --prefix stock: stock.csv
   quipu export --format redis | redis-cli -p 6379 --pipe
   quipu export --windows --after 2027-02-01 --until 2027-03-01 february.csv
@@ -87,6 +90,8 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
   const format = options.format ?? (/\.csv$/i.test(file) ? "csv" : "jsonl");
   const address = await respAddressOf(options.endpoint, process.env);
   const database = options.database ?? databaseIn(address);
+  if (format === "jsonl" && options.prefix === "" && database === undefined)
+    return await (await import("./run-dump.ts")).runDump(file, options.endpoint);
   if (database === undefined) {
     const advice = "export each to a separate file with --database";
     requireOnlyDatabaseZero("Quipu", await databasesWithKeys(address, options.prefix), advice);
@@ -107,7 +112,7 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
     });
     await output.end();
     bar.finish(result.entries);
-    describe(result, reader.changedSets);
+    describe(result, reader.changedSets, format);
   } finally {
     output?.discard();
     reader.close();
@@ -123,7 +128,12 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
   return used;
 }
 
-function describe({ omitted }: ExportResult, changedSets: readonly string[]): void {
+function describe({ omitted }: ExportResult, changedSets: readonly string[], format: ExportFormat): void {
+  const rules = format === "jsonl" ? "" : "rules, plans, ";
+  process.stderr.write(
+    `This export is partial, and not of one moment. It leaves out ${rules}holds, idempotency keys, closed windows and ` +
+      "the ids of used grants, so a retry can count twice after an import. For everything, run quipu export FILE.jsonl.\n",
+  );
   for (const key of changedSets) {
     const why = `The sorted set ${printable(key)} changed during the export, so members may be missing or duplicated`;
     process.stderr.write(`${why}. Export it again while it is idle, or from a restored backup.\n`);

@@ -25,6 +25,11 @@ export function importCommand(): Command {
     .option("--verify", "compare the source with Quipu without changing anything")
     .option("--verbatim", "CSV only: take each cell as it is, even 1,200 (as a string) or a leading apostrophe")
     .option("--no-verbatim", "CSV only: remove the apostrophes that mark text, also if the file may be from 1.0.0")
+    .addOption(
+      new Option("--users <CHOICE>", "complete export only: whether the tokens of new users work")
+        .choices(["keep", "disable"])
+        .default("disable"),
+    )
     .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())
@@ -38,7 +43,7 @@ docs/guides/files.md.
 
 A file is checked first. If a line is invalid or ambiguous, nothing is imported.
 
-Each run reads one database. For Redis Cluster, give any node's address. Exits
+Each run reads one database of Redis. For Redis Cluster, give any node's address. Exits
 with 1 on failed keys or lines, unresolved conflicts, or differences found by
 --verify.
 

@@ -3,7 +3,8 @@ import path from "node:path";
 import { type ComparedStores, comparePage, Comparison } from "@quipu/connectors/import-export/compare";
 import { type FileFormat, formatOf } from "@quipu/connectors/import-export/file-formats";
 import { ImportDirectory } from "@quipu/connectors/import-export/import-directory";
-import { importFile } from "@quipu/connectors/import-export/import-file";
+import { keyIn } from "@quipu/connectors/import-export/file-record";
+import { importFile, requireOwnDatabases } from "@quipu/connectors/import-export/import-file";
 import { importRedis } from "@quipu/connectors/import-export/import-redis";
 import { InputFile } from "@quipu/connectors/import-export/input-file";
 import { namedMax } from "@quipu/connectors/import-export/limits";
@@ -31,6 +32,7 @@ export interface ImportCommandOptions extends NodeOptions {
   readonly overwrite?: boolean;
   readonly verify?: boolean;
   readonly verbatim?: boolean;
+  readonly users?: "keep" | "disable";
   readonly format?: FileFormat;
 }
 
@@ -128,10 +130,19 @@ async function copyFrom(
 async function fromFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
   const bar = new Progress({ label: "importing", share: () => file.input.share });
   const startMs = performance.now();
-  const overwrites = options.overwrite === true;
-  const report = await withTarget(options, (target) =>
-    importFile({ ...file, target, overwrites, onProgress: (records) => bar.update(records) }),
-  );
+  const clients: Client[] = [];
+  const report = await importFile({
+    ...file,
+    database: await databaseOf(options),
+    overwrites: options.overwrite === true,
+    keepsTokens: options.users === "keep",
+    async targetOf(database) {
+      const client = await connectTo({ ...options, database });
+      clients.push(client);
+      return client;
+    },
+    onProgress: (records) => bar.update(records),
+  }).finally(() => Promise.all(clients.map((client) => client.close())));
   if (report.badLineCount === 0) bar.finish(report.read);
   finish(report, file.input.name, startMs, options);
 }
@@ -172,22 +183,27 @@ const linesPerPage = 1000;
 async function compareFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
   const result = new Comparison();
   const report = new Report();
-  await checkFile(file, report);
+  const { isDump } = await checkFile(file, report);
   if (report.badLineCount > 0) return finishComparison(result, report, options);
+  const own = await databaseOf(options);
+  if (isDump) requireOwnDatabases(own);
   const bar = new Progress({ label: "comparing", share: () => file.input.share });
-  await withReader(options, async (reader) => {
-    const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
-    let page: BoundedEntry[] = [];
-    for await (const { record } of readRecords(file)) {
-      if (!("value" in record)) continue;
-      page.push(record);
-      if (page.length < linesPerPage) continue;
+  // The file is read again for each further database that it names.
+  const databases = new Set([own]);
+  for (const database of databases) {
+    await withReader({ ...options, database }, async (reader) => {
+      const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
+      const page: BoundedEntry[] = [];
+      for await (const { record } of readRecords(file)) {
+        const { entry, database: named = own } = keyIn(record) ?? {};
+        databases.add(named);
+        if (entry === undefined || named !== database || page.push(entry) < linesPerPage) continue;
+        await comparePage(result, page.splice(0), stores);
+        bar.update(result.compared);
+      }
       await comparePage(result, page, stores);
-      bar.update(result.compared);
-      page = [];
-    }
-    await comparePage(result, page, stores);
-  });
+    });
+  }
   bar.finish(result.compared);
   finishComparison(result, report, options);
 }
@@ -207,17 +223,25 @@ const requestTimeoutMs = 60_000;
  */
 const minHedgeDelayMs = 30_000;
 
-/** Connects to the target database, and calls `use`. */
+async function databaseOf(options: ImportCommandOptions): Promise<number> {
+  return options.database ?? databaseIn(await respAddressOf(options.endpoint, process.env)) ?? 0;
+}
+
 async function addressOf({ endpoint, database }: ImportCommandOptions): Promise<string> {
   const address = await respAddressOf(endpoint, process.env);
   return withDatabase(address, database ?? databaseIn(address) ?? 0);
 }
 
+async function connectTo(options: ImportCommandOptions): Promise<Client> {
+  return await connect(await addressOf(options), { requestTimeoutMs, minHedgeDelayMs });
+}
+
+/** Connects to the target database, and calls `use`. */
 async function withTarget<Result>(
   options: ImportCommandOptions,
   use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
-  const client = await connect(await addressOf(options), { requestTimeoutMs, minHedgeDelayMs });
+  const client = await connectTo(options);
   try {
     return await use(client);
   } finally {
@@ -244,6 +268,9 @@ function describeReport(report: Report, source: string, seconds: number): string
     ["replaced", report.replaced],
     ["unchanged", report.unchanged],
     ["rules set", report.rules],
+    ["open holds", report.holds],
+    ["idempotency keys and other ids", report.ids],
+    ["users", report.users + report.usersWithoutToken],
   ] as const;
   const lines = [
     `${countOf(report.read, "key")} of ${source} in ${seconds.toFixed(1)} s (${rate}/s)`,
@@ -252,6 +279,8 @@ function describeReport(report: Report, source: string, seconds: number): string
       .map(([what, count]) => `${what}: ${formatCount(count)}`)
       .join(", "),
   ];
+  if (report.usersWithoutToken > 0)
+    lines.push("The new users have no token. To enable one, check its permissions and run: quipu user rotate NAME");
   if (report.namedScores > 0)
     lines.push(
       `--counters has no effect on ${countOf(report.namedScores, "member")} of sorted sets: scores are never added up`,

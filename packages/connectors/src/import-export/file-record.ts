@@ -4,6 +4,7 @@
  */
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, utf8Length } from "@quipu/protocol";
+import type { SharedEntry, SlotEntry } from "@quipu/state";
 import { noValue, scoreValue } from "./entry.ts";
 import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
 import type { BoundedEntry, CustomerPlanRecord, KeyRuleRecord, PeriodRecord, PlansRecord } from "./quipu-reader.ts";
@@ -17,7 +18,35 @@ export interface RuleRecord {
 /** The records whose `properties` are words of a command. */
 export type WordsRecord = RuleRecord | KeyRuleRecord | PeriodRecord;
 
-export type FileRecord = BoundedEntry | WordsRecord | PlansRecord | CustomerPlanRecord;
+export type PlainRecord = BoundedEntry | WordsRecord | PlansRecord | CustomerPlanRecord;
+
+/** A line of a complete export. `bytes` is the size of its entry in the log. */
+export type DumpRecord =
+  | { readonly dump: "start"; readonly atMs: number }
+  | { readonly dump: "end" }
+  | { readonly dump: "user"; readonly user: object }
+  | { readonly dump: "script"; readonly source: Uint8Array; readonly owner?: string | undefined }
+  | { readonly dump: "shared"; readonly entry: SharedEntry; readonly bytes: number }
+  | { readonly dump: "plain"; readonly database: number; readonly plain: PlainRecord }
+  /** `stored` has the rules of the plans. */
+  | { readonly dump: "plans"; readonly database: number; readonly plain: PlainRecord; readonly stored: Uint8Array }
+  /** `plain` is the part of the entry that other files have too. */
+  | {
+      readonly dump: "slot";
+      readonly database: number;
+      readonly plain: PlainRecord | undefined;
+      readonly entry: SlotEntry;
+      readonly bytes: number;
+    };
+
+export type FileRecord = PlainRecord | DumpRecord;
+
+/** Returns the counter, string, field or member of a record, and its database if the file names that. */
+export function keyIn(record: FileRecord): { readonly entry: BoundedEntry; readonly database?: number } | undefined {
+  if (!("dump" in record)) return "value" in record ? { entry: record } : undefined;
+  if (!("plain" in record) || record.plain === undefined || !("value" in record.plain)) return undefined;
+  return { entry: record.plain, database: record.database };
+}
 
 export const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field", "member", "score"] as const;
 export type FieldName = (typeof fieldNames)[number];

@@ -10,16 +10,8 @@ import { Refusal } from "@quipu/state/redis";
 import { checkPrefix, readKeyRuleWords, readPeriodWords, readRuleWords } from "quipudb/rules/rule-words";
 import { zones } from "quipudb/rules/zones";
 import { z } from "zod";
-import {
-  attempt,
-  bytesOf,
-  entryFrom,
-  type FileLine,
-  type FileRecord,
-  LineProblem,
-  type WordsRecord,
-} from "./file-record.ts";
-import type { InputFile } from "./input-file.ts";
+import { bytesOf, entryFrom, LineProblem, type PlainRecord, type WordsRecord } from "./file-record.ts";
+import type { Entry } from "./entry.ts";
 import { keyBytesMax } from "./limits.ts";
 import { refuseNearNames } from "./near-names.ts";
 import type { BoundedEntry, CustomerPlanRecord, KeyRuleRecord, PeriodRecord, PlansRecord } from "./quipu-reader.ts";
@@ -77,21 +69,7 @@ const entrySchema = z.object({
 
 const entryNames: readonly string[] = Object.keys(entrySchema.shape);
 
-export async function* readJsonLines(file: InputFile): AsyncGenerator<readonly FileLine[], void, undefined> {
-  for await (const { first, lines } of file.lines()) {
-    yield lines.flatMap((line, index) => (line.trim() === "" ? [] : attempt(first + index, () => readJsonLine(line))));
-  }
-}
-
-function readJsonLine(line: string): FileRecord {
-  let document: unknown;
-  try {
-    document = JSON.parse(line);
-  } catch (error) {
-    throw new LineProblem(`not JSON: ${(error as Error).message}`);
-  }
-  if (typeof document !== "object" || document === null || Array.isArray(document))
-    throw new LineProblem('expected one object on each line, such as {"key":"stock:7","value":"12"}');
+export function plainRecordOf(document: object): PlainRecord {
   const ofPlans = "key" in document || "keyBase64" in document ? undefined : plansFrom(document);
   if (ofPlans !== undefined) return ofPlans;
   const rule = ruleFrom(document);
@@ -169,7 +147,7 @@ function ruleFrom(document: object): WordsRecord | undefined {
 }
 
 /** Parses the properties as the server will, so that a mistake is found before anything is imported. */
-function checkedRule(record: WordsRecord): FileRecord {
+function checkedRule(record: WordsRecord): PlainRecord {
   const words = record.properties.trim().split(/\s+/);
   const args = words.map(encodeUtf8);
   try {
@@ -185,7 +163,7 @@ function checkedRule(record: WordsRecord): FileRecord {
   return { ...record, properties: words.join(" ") };
 }
 
-function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z.infer<Schema> {
+export function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z.infer<Schema> {
   const result = schema.safeParse(document);
   if (result.success) return result.data;
   const [issue] = result.error.issues;
@@ -193,12 +171,19 @@ function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z
   throw new LineProblem(`${field === "" ? "" : `${field}: `}${issue?.message ?? "not an entry"}`);
 }
 
-export function writeJsonLine({ key, field, memberOf, value, expiresAtMs, min, max, grants }: BoundedEntry): string {
-  return `${JSON.stringify({
+export function jsonOfEntry({ key, field, memberOf, value, expiresAtMs }: Entry): object {
+  return {
     ...property("key", key),
     ...(field === undefined ? {} : property(memberOf === undefined ? "field" : "member", field)),
     ...(memberOf === "set" ? {} : property(memberOf === undefined ? "value" : "score", value)),
     ...(expiresAtMs === null ? {} : { expiresAtMs: String(expiresAtMs) }),
+  };
+}
+
+export function writeJsonLine(entry: BoundedEntry): string {
+  const { min, max, grants } = entry;
+  return `${JSON.stringify({
+    ...jsonOfEntry(entry),
     ...(min === null ? {} : { min }),
     ...(max === null ? {} : { max }),
     grants: grants?.map(({ id, ...rest }) => ({
@@ -220,7 +205,7 @@ export function writeCustomerPlanLine({ customer, plan }: CustomerPlanRecord): s
   return `${JSON.stringify({ ...property("customer", customer), plan })}\n`;
 }
 
-function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {
+export function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {
   return isUtf8(value) ? { [name]: decodeUtf8(value) } : { [`${name}Base64`]: base64(value) };
 }
 

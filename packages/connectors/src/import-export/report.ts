@@ -32,6 +32,12 @@ export class Report {
   skipped: Readonly<Record<string, number>> = {};
   /** The number of rules set from a file. */
   rules = 0;
+  /** From a complete export: the open holds, and the idempotency keys and ids of grants, ended holds and passes. */
+  holds = 0;
+  ids = 0;
+  /** From a complete export: the users that were added, with their tokens and without them. */
+  users = 0;
+  usersWithoutToken = 0;
   badLineCount = 0;
   readonly badLines: BadLine[] = [];
   /** True if the user stopped the import before its end. */

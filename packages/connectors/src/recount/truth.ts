@@ -2,6 +2,7 @@
 import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { integerOf } from "../import-export/entry.ts";
+import { keyIn } from "../import-export/file-record.ts";
 import { checkFile, readRecords, type RecordFile } from "../import-export/read-file.ts";
 import { Report } from "../import-export/report.ts";
 
@@ -41,8 +42,10 @@ export async function truthOfFile(file: RecordFile, prefix: string, isCurrent: b
   if (bad !== undefined) throw refusal(bad.line, bad.why);
   return {
     async *rows(onPending) {
-      for await (const { line, record } of readRecords(file)) {
-        if (!("value" in record)) continue;
+      for await (const { line, record: content } of readRecords(file)) {
+        const { entry: record, database = 0 } = keyIn(content) ?? {};
+        if (record === undefined) continue;
+        if (database !== 0) throw refusal(line, "it is of another database; export one with --database");
         const key = decodeUtf8(record.key);
         if (!key.startsWith(prefix))
           throw refusal(line, `${key} does not begin with --prefix ${prefix}; a file must have the whole keys`);

@@ -8,6 +8,7 @@ import { ChunkBuilder, recordsOf } from "@quipu/backup";
 import { ByteReader, ByteWriter, invariant, type Lsn, version } from "@quipu/core";
 import { CounterMachine, type MachineLimits, operationsOf, readableCommandsOf } from "@quipu/state";
 import { generate } from "./generator.ts";
+import { importedOperations, importedWord } from "./imported-entries.ts";
 import { planFile } from "./plan-file.ts";
 import { plain, type Request, type Scenario, type Step } from "./request.ts";
 import { runScenario } from "./run.ts";
@@ -105,6 +106,7 @@ function scenarios(): readonly (readonly [name: string, scenario: Scenario])[] {
     ["rare commands", rareCommands()],
     ["books", books()],
     ["plans", plans()],
+    ["import", imports()],
   ];
 }
 
@@ -189,6 +191,23 @@ function plans(): Scenario {
     ...send(`Q.PLANS APPLY ${planFile(30, true)}`, "Q.ADMIT cart:{t} USE tokens 31", "Q.PLAN cart:{t} DEFAULT"),
   ];
   return { shards: 4, isForRedis: false, steps };
+}
+
+/** An import, the same one again, and commands on what it has brought. */
+function imports(): Scenario {
+  const load = importedOperations.map((operation): Step => {
+    return { type: "send", client: "admin", requests: [plain("Q.IMPORT", "ENTRIES", importedWord(operation))] };
+  });
+  const steps: Step[] = [
+    ...send("Q.RULE SET u MAX 50 EVERY minute KEEP 2"),
+    ...load,
+    ...load,
+    { type: "split", key: "c{t}" },
+    ...send("Q.GRANT c{t} p0 9", "Q.SETTLE old{t}", "INCR u{t}", "ZINCRBY z{t} 1 c{t}"),
+    { type: "sleep", ms: 70_000 },
+    ...send("Q.SETTLE job{t}"),
+  ];
+  return { shards: 2, isForRedis: false, steps };
 }
 
 async function recorded(name: string, scenario: Scenario): Promise<StoredRun> {

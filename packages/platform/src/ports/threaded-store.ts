@@ -88,6 +88,8 @@ export async function withWorkspace<Result>(
     readonly clock: Clock;
     readonly store: StateStore;
     readonly workspace: Workspace;
+    /** The temporary directory, in which the caller may keep files of its own. */
+    readonly directory: string;
   }) => Promise<Result>,
 ): Promise<Result> {
   const root = temporaryDirectory();
@@ -101,7 +103,7 @@ export async function withWorkspace<Result>(
   const clock = new NodeClock();
   const workspace = new Workspace(store, clock);
   try {
-    return await action({ clock, store, workspace });
+    return await action({ clock, store, workspace, directory: root });
   } finally {
     await workspace.close();
     await store.close();

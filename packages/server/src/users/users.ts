@@ -60,6 +60,12 @@ const storedUser = z.object({
 });
 type StoredUser = z.infer<typeof storedUser>;
 
+/** A user in a complete export. */
+export const exportedUser: z.ZodType<StoredUser> = storedUser.refine(
+  ({ name }) => namePattern.test(name) && name !== adminName && name !== unnamed,
+  "not the name of a user",
+);
+
 /** The data that decides whether a user can log in, and what it may do. */
 export interface UserAccess extends Rights {
   readonly name: string;
@@ -299,25 +305,42 @@ export class Users {
     await this.#change((users) => users.filter((user) => user.name !== name), name);
   }
 
+  /**
+   * Adds the users of an export, except those whose names are taken. Resolves to their number. Like a restore, it
+   * does so also while no login is required.
+   */
+  async import(json: unknown): Promise<number> {
+    const given = z.array(exportedUser).safeParse(json).data;
+    if (given === undefined) throw new QuipuError("INVALID_ARGUMENT", "these are not the users of an export");
+    let count = 0;
+    await this.#store((users) => {
+      const all = new Map([...given.map((user) => ({ ...user, exhausted: [] })), ...users].map((user) => [user.name, user]));
+      if (all.size > usersMax) throw new QuipuError("INVALID_ARGUMENT", `there would be more than ${usersMax} users`);
+      count = all.size - users.length;
+      return [...all.values()].toSorted(byName);
+    });
+    return count;
+  }
+
   /** Changes the stored users. If `name` is given, that user must exist. */
   async #change(change: (users: readonly StoredUser[]) => readonly StoredUser[], name?: string): Promise<void> {
     if (!this.areRequired) {
       const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
       throw invalidConfiguration(`this server does not require a login, so users would have no effect: ${hint}`);
     }
+    await this.#store((users) => {
+      if (name !== undefined && !users.some((user) => user.name === name)) throw noUser(name);
+      return change(users);
+    });
+  }
+
+  async #store(change: (users: readonly StoredUser[]) => readonly StoredUser[]): Promise<void> {
     if (this.#handler === undefined)
       throw new QuipuError(
         "OVERLOADED",
         "this node is not ready, so it cannot change users; quipu status shows what it is waiting for",
       );
-    await entry.change(
-      this.#handler,
-      (users) => {
-        if (name !== undefined && !users.some((user) => user.name === name)) throw noUser(name);
-        return change(users);
-      },
-      [],
-    );
+    await entry.change(this.#handler, change, []);
     // Apply the change here at once, so that the client that requested it sees its effect.
     this.#reload();
   }

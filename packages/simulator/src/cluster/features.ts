@@ -121,6 +121,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "ended hold found on disk": (swarm) => runs("budgets")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "damaged file repaired": (swarm) => hasBadBlocks(swarm) && !swarm.isInDatastore,
   "backup restored": ({ backsUp }) => backsUp,
+  "export imported": ({ backsUp }) => backsUp,
   "missing counter began at a floor": (swarm) => runs("quotas")(swarm) && (swarm.archives || swarm.backsUp),
   "dump adopted": (swarm) => swarm.backsUp && keepsDatastore(swarm),
   "archive complete": ({ archives }) => archives,

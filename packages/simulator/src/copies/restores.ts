@@ -6,6 +6,7 @@ import {
   BackupFiles,
   chunksOfPart,
   createBackup,
+  exportBackup,
   parseTime,
   readHistory,
   recordsOf,
@@ -17,13 +18,15 @@ import {
 import { QuipuError, type Random, SeededRandom, sleep } from "@quipu/core";
 import { check } from "../failure.ts";
 import { hasUnsplitFiles } from "../state-store.ts";
-import { readBehindCut, readRecordId } from "@quipu/state";
+import { type ExportedEntry, readBehindCut, readRecordId } from "@quipu/state";
+import { importOperations } from "@quipu/state/testing";
 import { type Files, locationOn } from "../blobs.ts";
 import type { SimulatedArchive } from "../cluster/archive-location.ts";
 import { ClusterLink } from "../cluster/cluster-link.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import type { ClusterService } from "../cluster/service.ts";
 import type { ModelEnsemble } from "../external/model-service.ts";
+import { outcomeText } from "../text.ts";
 import type { Asker } from "../workloads/asker.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
 import { invoiceSkip } from "../workloads/invoices.ts";
@@ -107,6 +110,10 @@ export class Restores {
         for (const [name, bytes] of files) this.#backups.set(name, bytes);
       });
     }
+    epilogue.add("the export of a backup", async () => {
+      const backup = made[random.below(Math.max(1, made.length))];
+      if (backup !== undefined) await this.#export(backup, bank);
+    });
     await copyRepeatedly(this.#options, bank, async () => {
       const { least } = bank;
       const files: Files = new Map();
@@ -119,6 +126,29 @@ export class Restores {
         if (!(error instanceof QuipuError)) throw error;
       }
     });
+  }
+
+  /** Exports a backup as `quipu export` does, imports it into a new node, and audits the bank there. */
+  async #export({ id, files, least, most }: MadeBackup, bank: BankWorkload): Promise<void> {
+    const { effects, workloads } = this.#options;
+    const machine = new SpareMachine(this.#options, this.#random);
+    const backup = await new BackupFiles(locationOn(files, machine)).open(id);
+    const entries: ExportedEntry[] = [];
+    let shared: Parameters<typeof importOperations>[0] = { rules: [], scripts: [], shared: [] };
+    await exportBackup(backup, {
+      begin: (cluster) => Promise.resolve(void (shared = cluster)),
+      write: (some) => Promise.resolve(void entries.push(...some)),
+    });
+    const node = await machine.startNode();
+    for (const operation of importOperations(shared, entries, { exportedAtMs: backup.description.cutMs })) {
+      const outcome = await machine.ask(node.handler, operation);
+      const isWhole = outcome.type !== "error" && (outcome.type !== "array" || outcome.items.length === 0);
+      check(isWhole, "acknowledged-lost", () => `${operation.type} of an export answered ${outcomeText(outcome)}`);
+    }
+    bank.checkBalances(await machine.read(node, bank.accounts), least, most, `the export of backup ${id}`);
+    for (const each of workloads) await each.checkCopy?.((read) => machine.ask(node.handler, read), "export");
+    effects.count("export imported");
+    machine.crash();
   }
 
   /** Dumps the datastore again and again, and has a few of the dumps adopted. */

@@ -231,7 +231,7 @@ export class CollectionWorkload implements MixedWorkload {
   }
 
   /** A copy has each collection as it was after the transaction that its register names. */
-  async checkCopy(ask: AskCopy, copy: "restore" | "standby"): Promise<void> {
+  async checkCopy(ask: AskCopy, copy: "restore" | "standby" | "export"): Promise<void> {
     for (const collection of this.#collections) {
       const { key, model, register } = collection;
       const last = outcomeText(await ask({ type: "get", ...named(register) }));
@@ -242,7 +242,8 @@ export class CollectionWorkload implements MixedWorkload {
         "collection",
         () => `a ${copy} has ${key} as ${found} after ${last}, not ${expected.at(-1)}`,
       );
-      if (this.#type === "set" && found.startsWith("[b:")) this.#options.effects.count(`set found in a ${copy}`);
+      if (copy !== "export" && this.#type === "set" && found.startsWith("[b:"))
+        this.#options.effects.count(`set found in a ${copy}`);
     }
   }
 

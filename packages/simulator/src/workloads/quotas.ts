@@ -135,7 +135,7 @@ export class QuotaWorkload implements MixedWorkload {
     effects.count("addition refused by a rule");
   }
 
-  async checkCopy(ask: AskCopy, copy: "restore" | "standby"): Promise<void> {
+  async checkCopy(ask: AskCopy, copy: "restore" | "standby" | "export"): Promise<void> {
     if (copy === "restore") await this.#invoices.checkRestored(ask);
   }
 

@@ -38,7 +38,7 @@ export interface MixedWorkload {
    */
   checkState?(read: ReadState, machines: readonly CounterMachine[]): void;
   /** Checks a restored backup or archive, or a promoted standby. It may be from any moment of the run. */
-  checkCopy?(ask: AskCopy, copy: "restore" | "standby"): Promise<void>;
+  checkCopy?(ask: AskCopy, copy: "restore" | "standby" | "export"): Promise<void>;
   /** Checks all replies together, at the end of the run. */
   checkHistory?(): void;
 }

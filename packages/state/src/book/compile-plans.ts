@@ -10,6 +10,7 @@ import { localAnchorOf, onlyUtc, type WindowMeaning, windowMeant, type Zones } f
 import { type CheckedLimit, type CheckedPlans, checkPlans } from "./check-plans.ts";
 import { badPlans } from "./file-values.ts";
 import {
+  type BookRule,
   contradictionOf,
   hasPlans,
   type Head,
@@ -106,6 +107,30 @@ export function withoutPlans(present: readonly Rule[], prefix: Uint8Array): read
     const others = Object.entries(properties).filter(([name]) => name !== "plans");
     return others.length === 0 ? [] : [{ database, prefix: at, ...Object.fromEntries(others) }];
   });
+}
+
+/** Returns the rule with a book, and the rules of its counters. */
+export function rulesOfPlans(all: readonly Rule[], { database, prefix, plans }: BookRule): readonly Rule[] {
+  const prefixes = [{ prefix }, ...headsOf(prefix, plans.limits)];
+  return all.filter((rule) => rule.database === database && prefixes.some(isAt(rule.prefix)));
+}
+
+/**
+ * Returns the change of a database's rules that adds the {@link rulesOfPlans} of an export. Its passes name limits by
+ * their numbers, so plans that the database has must have the same ones. The change throws INVALID_ARGUMENT.
+ */
+export function withImportedPlans(book: BookRule, own: readonly Rule[]): (present: readonly Rule[]) => readonly Rule[] {
+  return (present) => {
+    const old = bookAt(present, book.prefix);
+    if (old === undefined) {
+      refuseNested(present, book.prefix);
+      return [...present.filter((rule) => !own.some(isAt(rule.prefix))), ...own];
+    }
+    const hasSame = (limit: Limit): boolean => old.limits.some((each) => JSON.stringify(each) === JSON.stringify(limit));
+    if (book.plans.limits.every(hasSame)) return present;
+    const advice = "delete them with quipu plans delete, or import into an empty server";
+    throw badPlans("prefix", `${escapedName(book.prefix)} already has plans with other limits; ${advice}`);
+  };
 }
 
 function refuseNested(present: readonly Rule[], prefix: Uint8Array): void {

@@ -259,6 +259,11 @@ export abstract class MachineView {
     return this.state;
   }
 
+  /** Returns the state for an export, which changes it. The machine must apply nothing afterwards. */
+  giveUp(): State {
+    return this.state;
+  }
+
   /** See {@link State.needsEntry}. */
   needsEntry(entry: EntryCursor): boolean {
     return this.state.needsEntry(entry);

@@ -13,6 +13,7 @@ import { idempotencyPrefix } from "@quipu/tables/retained/retained-entry";
 import type { State } from "@quipu/tables/state";
 import type { Waiting } from "@quipu/tables/storage/intents";
 import { scopeOf } from "../apply/apply-once.ts";
+import { holdNameOf } from "../dump/entries.ts";
 import { passNameOf } from "../operations/plans.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, namesHold, operationsOf } from "../record/command.ts";
@@ -45,6 +46,11 @@ export function lookUpFor(state: State, lookups: Lookups, command: Command): voi
         if (mode === "hold") state.holds.closed.lookUp(lookups, database, key);
   }
   for (const each of operationsOf(command)) {
+    for (const entry of each.type === "importSlot" ? each.entries : []) {
+      const name = holdNameOf(entry);
+      if (entry.type === "reply") once(entry.slot, entry.id);
+      else if (name !== undefined) state.holds.closed.lookUp(lookups, each.database as number, name);
+    }
     if (!namesHold(each)) continue;
     const isOnPass = each.type === "admit" || each.type === "report" || each.type === "followPass";
     const name = isOnPass

@@ -27,6 +27,7 @@ import { databaseKinds } from "./databases.ts";
 import { grantKinds } from "./grants.ts";
 import { hashKinds } from "./hashes.ts";
 import { holdKinds } from "./holds.ts";
+import { importKinds } from "./imports.ts";
 import { hasExpiry, keyKinds } from "./keys.ts";
 import type { ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
 import { lockKinds } from "./locks.ts";
@@ -56,6 +57,7 @@ const table = [
   ...windowKinds,
   ...customerKinds,
   ...planKinds,
+  ...importKinds,
 ];
 
 type EveryKind = (typeof table)[number];

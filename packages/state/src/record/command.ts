@@ -116,6 +116,7 @@ export function costOfKeys(command: Command): number {
 function keyCountOf(operation: Operation): number {
   if ("keys" in operation) return operation.keys.length;
   if ("pairs" in operation) return operation.pairs.length;
+  if ("entries" in operation) return operation.entries.length;
   return operation.type === "hold" ? operation.amounts.length : 1;
 }
 
@@ -127,7 +128,8 @@ export function mayLookUp(command: Command): boolean {
 /** Returns the number of idempotency keys and holds that a client's command names. */
 export function lookupCountOf(command: Command): number {
   let count = command.type === "once" ? 1 : 0;
-  for (const operation of operationsOf(command)) if (namesHold(operation)) count++;
+  for (const operation of operationsOf(command))
+    count += operation.type === "importSlot" ? operation.entries.length : Number(namesHold(operation));
   return count;
 }
 

@@ -298,4 +298,5 @@ const otherNames: ReadonlySet<string> = new Set<Operation["type"]>([
   ...(["lock", "renewLock", "unlock"] as const),
   ...(["setPeriod", "renewZone", "newPeriod", "erase"] as const),
   ...(["admit", "report", "takeTicket", "followPass", "setPlan"] as const),
+  "importSlot",
 ]);

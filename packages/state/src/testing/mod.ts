@@ -20,3 +20,4 @@ export {
 export { holdsSharingCounter, intentLines } from "./intent-table.ts";
 export { sha1 } from "../scripts/sha1.ts";
 export { storeKeyPrefixes } from "./store-keys.ts";
+export { importOperations } from "./import-operations.ts";

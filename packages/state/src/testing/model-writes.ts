@@ -218,6 +218,9 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return decide(state, operation);
     case "setPlan":
       return setPlan(state, operation);
+    case "importSlot":
+    case "importShared":
+      throw new Error("the model has no imports: tests compare an imported state with the exported one");
     case "takeTicket":
     case "followPass":
       throw new Error("the model has no tickets: it decides under the shared limits at once");

@@ -1,9 +1,11 @@
-/** Moves all slots but the first to another shard, by a split or by a merge. */
+/** Moves all slots but the first to another shard, by a split, by a merge, or by an export and an import. */
 import { lsn } from "@quipu/core";
 import { SlotSet, slotCount } from "@quipu/routing";
 import type { MergeStep } from "@quipu/tables/common/merge-command";
 import { expect } from "vitest";
+import { ClusterExport } from "../../src/export/cluster-export.ts";
 import type { Command } from "../../src/record/command.ts";
+import { importOperations } from "../../src/testing/import-operations.ts";
 import { epochMs } from "./fields.ts";
 import { Feed } from "./harness.ts";
 
@@ -41,5 +43,21 @@ export const merge: Move = (source, meanwhile) => {
   source.apply(meanwhile, epochMs);
   send(source, { type: "freeze", flushes: 0, rulesVersion: source.machine.rules.list.version });
   copy(2, true);
+  return target;
+};
+
+export const exportAndImport: Move = (source, meanwhile) => {
+  source.apply(meanwhile, epochMs);
+  const { machine } = source;
+  const cluster = new ClusterExport();
+  cluster.note(machine);
+  const shard = cluster.open(machine, moving.with(others));
+  const entries = [...shard.entries()];
+  shard.eachRetainedInMemory((cursor) => entries.push(...[shard.retained(cursor) ?? []].flat()));
+  const moment = { exportedAtMs: machine.logTimeMs, rulesVersion: machine.rules.list.version };
+  // The log of the target begins anew, so it meets the positions that the source has used.
+  const target = new Feed();
+  const outcomes = target.apply(importOperations(cluster, entries, moment), machine.logTimeMs);
+  expect(outcomes.filter((outcome) => outcome.type === "error" || ("items" in outcome && outcome.items.length > 0))).toEqual([]);
   return target;
 };

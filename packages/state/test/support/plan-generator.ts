@@ -358,8 +358,8 @@ export class PlanGenerator {
     if (this.#chance(20)) world.compareReads();
     if (this.#chance(4)) world.reload();
     if (this.#mayMove && this.#chance(4)) {
-      const how = this.#pick("split", "merge");
-      if (world.machine.statistics.holdEntries > 0) this.#note(`a ${how} with open passes`);
+      const how = this.#pick("split", "merge", world.machine.rules.areWindowsSettled ? "export" : "split");
+      if (world.machine.statistics.holdEntries > 0) this.#note(`${how} with open passes`);
       this.#mayMove = false;
       world.move(how);
     }

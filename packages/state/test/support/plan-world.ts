@@ -13,7 +13,7 @@ import { bytes, type Plain, plain } from "../bench.ts";
 import { checkedMachine } from "./checked-machine.ts";
 import { textOf } from "./fields.ts";
 import { Feed, refusalRetentionMs } from "./harness.ts";
-import { merge, split } from "./moves.ts";
+import { exportAndImport, merge, split } from "./moves.ts";
 import { answerOf, limits } from "./plan-commands.ts";
 import { Ledger } from "./plan-ledger.ts";
 import { PlanNode } from "./plan-node.ts";
@@ -206,9 +206,9 @@ export class PlanWorld {
   }
 
   /** Continues on the shard that gets the customers' slots. It can be done once, and not with a backlog. */
-  move(how: "split" | "merge"): void {
+  move(how: "split" | "merge" | "export"): void {
     this.trace.push(how);
-    this.#feed = { split, merge }[how](this.#feed, []);
+    this.#feed = { split, merge, export: exportAndImport }[how](this.#feed, []);
     this.reload();
   }
 }

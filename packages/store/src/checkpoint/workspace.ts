@@ -3,12 +3,12 @@
  * disk, as those of a replica do. Their manifests have numbers that no shard has, and are worthless after a crash.
  */
 import { type Clock, invariant } from "@quipu/core";
-import type { CounterMachine } from "@quipu/state";
+import type { CounterMachine, EntryCursor } from "@quipu/state";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import { type Checkpoint, filesOf, type Manifest, type StoredLogStart } from "../format/manifest.ts";
 import type { StateFile } from "../format/state-file.ts";
 import { Compactor } from "./compactor.ts";
-import { loadCheckpoint } from "./load.ts";
+import { loadCheckpoint, readRetained } from "./load.ts";
 import { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./write.ts";
 
 interface Scratch {
@@ -88,6 +88,18 @@ export class Workspace {
     const manifest = await store.pinManifest(from, to.pins);
     await store.update(to.number, () => manifest);
     return () => loadCheckpoint(store, manifest, copy);
+  }
+
+  /** Visits the newest version of each retained entry of the machine, which must not change meanwhile. */
+  async readRetained(
+    machine: CounterMachine,
+    visit: (entry: EntryCursor) => void,
+    between: () => Promise<void>,
+  ): Promise<void> {
+    const { number, compactor } = this.#scratchOf(machine);
+    await compactor.stop();
+    if (machine.retained.dirtyCount > 0) await writeCheckpoint(this.#store, number, machine);
+    await readRetained(this.#store, machine, visit, between);
   }
 
   /** Durably makes the machine's state that of `shard` in the store, and drops the machine. */

@@ -176,6 +176,13 @@ export class ClosedWindows {
     this.#putHeld(this.#counters.ensure(heldWindowDatabaseOf(database), key), windows);
   }
 
+  /** Gives a key without closed windows those of an export. */
+  import({ database, key }: KeyName, windows: readonly ClosedWindow[]): void {
+    if (windows.length > 0) this.#put(this.#counters.ensure(windowDatabaseOf(database), key), windows);
+    if (windows.some(({ mark }) => mark !== null))
+      this.#putHeld(this.#counters.ensure(heldWindowDatabaseOf(database), key), windows);
+  }
+
   /** Adds an amount that was held to the window with this mark, if it is kept. */
   book(name: KeyName, mark: Position, delta: Int64): void {
     const [counters, { database, key }] = [this.#counters, name];

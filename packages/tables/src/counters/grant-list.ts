@@ -19,7 +19,7 @@ export const totalsFields = {
 /** What is known of a grant for as long as its id is. The rest of its amount is left, or was spent. */
 export type GrantTotals = codec.ValueOf<typeof totalsFields>;
 
-const grantCodec = codec.struct({
+export const grantCodec = codec.struct({
   ...totalsFields,
   id: codec.bytes,
   /** The `ownerPrefix` of the user toward whose limits its id counts. */

@@ -58,7 +58,11 @@ export class ClosedHolds {
 
   find(database: number, id: Uint8Array): FoundHold | undefined {
     const found = this.#find(database, id);
-    if (found === undefined) return undefined;
+    return found && this.decode(database, id, found);
+  }
+
+  /** Reads the hold's retained entry. Undefined for a receipt that a flush has removed. */
+  decode(database: number, id: Uint8Array, found: NonNullable<ReturnType<RetainedTable["find"]>>): FoundHold | undefined {
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
     const [state, expiresAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];

@@ -302,6 +302,10 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#ends.timeOf(id);
   }
 
+  fingerprintOf(id: number): NewHold["fingerprint"] {
+    return { low: this.#words.word(id, fieldLow), high: this.#words.word(id, fieldHigh) };
+  }
+
   isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
     return this.#words.word(id, fieldLow) === low && this.#words.word(id, fieldHigh) === high;
   }

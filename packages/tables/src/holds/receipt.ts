@@ -35,11 +35,21 @@ export function receiptName(of: keyof typeof stamps, key: Uint8Array, id: Uint8A
   return partName(keySlot(key), both, stamps[of]);
 }
 
+/** Returns views of what {@link receiptName} was given. Undefined for the name of anything else. */
+export function partsOfReceiptName(
+  name: Uint8Array,
+): { readonly of: keyof typeof stamps; readonly key: Uint8Array; readonly id: Uint8Array } | undefined {
+  const of = (["grant", "period"] as const).find((each) => name[1] === stamps[each].charCodeAt(0));
+  if (name[0] !== partMark || of === undefined) return undefined;
+  const both = idOfPart(name) as Uint8Array;
+  const idEnd = 1 + (both[0] as number);
+  return { of, key: both.subarray(idEnd), id: both.subarray(1, idEnd) };
+}
+
 /** Returns a view of the counter's key if the name is that of a grant's receipt. */
 export function keyOfReceipt(name: Uint8Array): Uint8Array | undefined {
-  if (name[0] !== partMark || name[1] !== stamps.grant.charCodeAt(0)) return undefined;
-  const both = idOfPart(name) as Uint8Array;
-  return both.subarray(1 + (both[0] as number));
+  const parts = partsOfReceiptName(name);
+  return parts?.of === "grant" ? parts.key : undefined;
 }
 
 /**

@@ -53,6 +53,11 @@ export class FencingTokens implements StateTable, TrackedEntries {
     for (let slot = 0; slot < slotCount; slot++) this.#set(slot, Math.max(this.highest(slot), above) + count);
   }
 
+  /** Makes all later tokens exceed this one. */
+  raiseTo(token: number): void {
+    for (let slot = 0; slot < slotCount; slot++) if (this.highest(slot) < token) this.#set(slot, token);
+  }
+
   #set(slot: number, token: number): void {
     this.tracker.beforeChange(slot);
     this.#highest.ensure(slot);

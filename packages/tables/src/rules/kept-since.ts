@@ -60,6 +60,15 @@ export function laterOf(one: KeptSince, other: KeptSince): KeptSince {
   return bounded(timesOf([...one, ...other], later));
 }
 
+/** Returns the times after an import has brought the windows that were kept since `imported`. */
+export function earlierOf(own: KeptSince, imported: KeptSince): KeptSince {
+  const earlier = (database: number, prefix: Uint8Array): number => {
+    const times = [own, imported].map((all) => keptSinceMs(all, database, prefix)).filter((ms) => ms > 0);
+    return times.length === 0 ? 0 : Math.min(...times);
+  };
+  return bounded(timesOf([...own, ...imported], earlier));
+}
+
 /** Lists the prefixes whose time differs from that of the next shorter one. */
 function timesOf(
   named: readonly Omit<Since, "sinceMs">[],

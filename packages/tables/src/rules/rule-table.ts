@@ -34,8 +34,15 @@ import {
   RuleSet,
   rulesInForce,
 } from "./rule-set.ts";
-import { type Floors, floorsAfter, floorsCodec, higherFloors } from "./floors.ts";
-import { type KeptSince, keptSinceAfter, keptSinceCodec, laterOf } from "./kept-since.ts";
+import { type Floors, floorsAfter, floorsCodec } from "./floors.ts";
+import { earlierOf, type KeptSince, keptSinceAfter, keptSinceCodec } from "./kept-since.ts";
+import {
+  changedWindowsOf,
+  type EarlierRetention,
+  joinedHistory,
+  type RuleHistory,
+  withChangedWindows,
+} from "./rule-history.ts";
 import { bookLimits } from "../common/limits.ts";
 import { isWarningLevel } from "./warning-level.ts";
 import { exportWhenFrozen, type TableMerge, valueOf } from "../storage/table-merge.ts";
@@ -111,6 +118,26 @@ export class RuleTable implements StateTable, TrackedEntries {
   copy(list: RuleList): void {
     const set = new RuleSet(decodeRules(encodeRules(list)));
     this.#take(set, set);
+  }
+
+  get history(): RuleHistory {
+    const { keptSince, floors } = this;
+    return { retention: this.#before, keptSince, floors, windows: changedWindowsOf(this.listInForce) };
+  }
+
+  /** Adds the history of an export, whose rules have been set. */
+  importHistory(history: RuleHistory): void {
+    if (!this.isPresent() && history.floors.length === 0) return;
+    this.tracker.beforeChange(0);
+    const keptSince = earlierOf(this.keptSince, history.keptSince);
+    this.#takeHistory({ ...joinedHistory(this.history, history), keptSince });
+    this.#take(this.given, withChangedWindows(this.#set, history.windows));
+  }
+
+  #takeHistory({ retention, keptSince, floors }: RuleHistory): void {
+    this.#before = retention;
+    this.keptSince = keptSince;
+    this.floors = floors;
   }
 
   setFloors(floors: Floors): void {
@@ -334,31 +361,15 @@ export class RuleTable implements StateTable, TrackedEntries {
     const other = new RuleTable(new HashSum(), this.#keyRules, this.#plans);
     other.load(0, this.storeKey(), reader);
     this.tracker.beforeChange(0);
-    const earlier = [this.#before, other.#before].filter(({ untilMs }) => untilMs > 0);
-    if (earlier.length > 0) {
-      this.#before = {
-        untilMs: Math.max(...earlier.map(({ untilMs }) => untilMs)),
-        shortestMs: Math.min(...earlier.map(({ shortestMs }) => shortestMs)),
-      };
-    }
+    this.#takeHistory(joinedHistory(this.history, other.history));
     // No shard settles its windows before the counters of all shards have them.
     if (other.list.version >= this.list.version) this.areWindowsSettled = true;
-    this.floors = higherFloors(this.floors, other.floors);
-    this.keptSince = laterOf(this.keptSince, other.keptSince);
     if (other.list.version > this.list.version) this.#take(other.given, other.#set);
     else this.#encode();
   }
 
   /** The list is only replaced. */
   forget(): void {}
-}
-
-interface EarlierRetention {
-  /**
-   * `shortestMs` applies to idempotency keys whose time is before this one. 0 if retention has never depended on rules.
-   */
-  readonly untilMs: number;
-  readonly shortestMs: number;
 }
 
 /**

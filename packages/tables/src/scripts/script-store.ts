@@ -51,7 +51,7 @@ export interface ScriptRunner {
   stepsOf(hash: Uint8Array): number | undefined;
 }
 
-interface Script {
+export interface Script {
   readonly hash: Uint8Array;
   readonly source: Uint8Array;
   /** The user who loaded the script first. All users can run it. */

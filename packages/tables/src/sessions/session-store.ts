@@ -108,10 +108,19 @@ export class SessionStore implements EndingTable, TrackedEntries {
   revokeAll(owner?: string): void {
     for (const [id, session] of this.#sessions.entries()) {
       if (session === undefined || session.lowestOpen === revoked) continue;
-      if (owner !== undefined && session.owner !== owner) continue;
-      this.acknowledge(id, revoked);
-      this.#count(id, -1);
+      if (owner === undefined || session.owner === owner) this.revoke(id);
     }
+  }
+
+  /** Revokes a session that is not revoked yet. */
+  revoke(id: number): void {
+    this.acknowledge(id, revoked);
+    this.#count(id, -1);
+  }
+
+  *names(): Generator<{ readonly name: Uint8Array; readonly expiresAtMs: number }, void> {
+    for (let id = 0; id < this.idLimit; id++)
+      if (this.isPresent(id)) yield { name: this.#table.key(id).subarray(expiryBytes), expiresAtMs: this.expiry.timeOf(id) };
   }
 
   remove(id: number): void {

@@ -20,6 +20,7 @@ import { configCommands } from "./config.ts";
 import { connectionCommands } from "./connection.ts";
 import { eventCommands } from "./events.ts";
 import { fenceCommands, onceCommands } from "./wrappers.ts";
+import { importCommands } from "./import.ts";
 import { introspectionCommands } from "./introspection.ts";
 import { latencyCommands, slowLogCommands } from "./latency.ts";
 import { quipuCommands } from "./quipu.ts";
@@ -64,6 +65,7 @@ const byName = new Map<string, CommandEntry>(
     ...ruleCommands,
     ...keyRuleCommands,
     ...planCommands,
+    ...importCommands,
     ...customerCommands,
     ...passCommands,
     ...historyCommands,

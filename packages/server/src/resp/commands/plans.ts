@@ -1,12 +1,13 @@
 /** `Q.PLANS` manages the plans of a prefix, and `Q.USAGE` reads their invoices (docs/reference/plans.md). */
-import { hasCode, messageOf, QuipuError, resultItems } from "@quipu/core";
-import { decodeUtf8, encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { messageOf, resultItems } from "@quipu/core";
+import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { type CommandArguments, isWord, keywordAt, Refusal, requireOptionValue, syntaxError } from "@quipu/state/redis";
 import { applyPlans, deletePlans, listPlans, readPlans } from "../../plans/apply-plans.ts";
 import { topRefused, usagePage, type UsagePort } from "../../plans/usage.ts";
-import { commandRows, container, inTurn } from "../base/command-rows.ts";
-import type { CommandAction, CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { handlerOf, replyAfter } from "../base/deferred-reply.ts";
+import { commandRows, container } from "../base/command-rows.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
+import { handlerOf } from "../base/deferred-reply.ts";
+import { replying } from "../base/item-reply.ts";
 
 /** Longer than any prefix, name or time. */
 const wordBytesMax = 256;
@@ -55,33 +56,6 @@ const portOf = (connection: RespConnection): UsagePort => ({
   clock: connection.server.clock,
   isAbandoned: () => connection.client.isClosed,
 });
-
-type Item = string | number | bigint | null | readonly Item[];
-
-function write(reply: RespWriter, item: Item): void {
-  if (item === null) reply.null();
-  else if (typeof item === "string") reply.bulkText(item);
-  else if (typeof item !== "object") reply.integer(item);
-  else {
-    reply.arrayHeader(item.length);
-    for (const each of item) write(reply, each);
-  }
-}
-
-/** `start` throws a Refusal for a wrong syntax, and otherwise resolves to the reply. */
-const replying = (
-  start: (connection: RespConnection, args: CommandArguments, database: number) => Promise<Item>,
-): CommandAction =>
-  inTurn((connection, args) => {
-    const work = start(connection, args, connection.client.database).catch((error: unknown) => {
-      // The reply for NOT_FOUND is that of Redis, which speaks of a key.
-      throw hasCode(error, "NOT_FOUND") ? new QuipuError("INVALID_ARGUMENT", error.message) : error;
-    });
-    replyAfter(
-      connection,
-      work.then((item) => (reply) => write(reply, item)),
-    );
-  });
 
 const ofPlans = { group: "quipu", since: "2.0.0" } as const;
 const admin = ["admin", "write", "denyoom", "no_multi"] as const;

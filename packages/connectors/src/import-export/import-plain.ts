@@ -1,0 +1,110 @@
+/** Imports keys, rules and plans with the commands that applications use, so every rule and permission applies. */
+import { decodeUtf8 } from "@quipu/protocol";
+import { hasCode, QuipuError } from "@quipu/core";
+import type { Client } from "quipudb-client";
+import { Window } from "../common/in-flight-window.ts";
+import { hasEnded } from "./make-changes.ts";
+import { createBounded, createField, isField, type Target } from "./create-entry.ts";
+import { shownText } from "./entry.ts";
+import type { PlainRecord } from "./file-record.ts";
+import { changesOpenMax, weightOf } from "./limits.ts";
+import type { BoundedEntry, CustomerPlanRecord } from "./quipu-reader.ts";
+import type { Report } from "./report.ts";
+
+/** The reason reported for expired entries. */
+const expired = "entry whose expiresAtMs is in the past";
+
+export type FileTarget = Target & Pick<Client, "setRule">;
+
+export class PlainImport {
+  readonly target: FileTarget;
+  readonly #overwrites: boolean;
+  readonly #report: Report;
+  readonly #window = new Window(changesOpenMax);
+  #wasPlan = false;
+
+  /** If `overwrites`, the file's values replace different values in Quipu. */
+  constructor(target: FileTarget, overwrites: boolean, report: Report) {
+    this.target = target;
+    this.#overwrites = overwrites;
+    this.#report = report;
+  }
+
+  /** Resolves when the next record may follow. */
+  async put(record: PlainRecord): Promise<void> {
+    const report = this.#report;
+    // These commands keep no order with others, and a counter that follows needs the limits of its customer's plan.
+    if (this.#wasPlan && !("plan" in record)) await this.#window.empty();
+    this.#wasPlan = "plan" in record;
+    if (!this.#window.hasRoom) await this.#window.room();
+    if ("value" in record) {
+      report.read += 1;
+      if (hasEnded(record, Date.now())) report.skipped = { [expired]: (report.skipped[expired] ?? 0) + 1 };
+      else this.#write(record);
+      return;
+    }
+    if ("plan" in record) this.#setPlan(record);
+    else if ("plans" in record) {
+      const words = ["Q.PLANS", "APPLY", JSON.stringify(record.plans)];
+      await this.target.bulk.runIdempotent(words).catch((error: unknown) => {
+        throw errorOfRule(record.plans.prefix, error);
+      });
+    } else if ("key" in record) this.#setOwn("Q.BOUND", record.key, record.properties);
+    else if ("customer" in record) this.#setOwn("Q.PERIOD", record.customer, record.properties);
+    else {
+      await this.target.setRule(record.rule, record.properties).catch((error: unknown) => {
+        throw errorOfRule(record.rule, error);
+      });
+    }
+    report.rules += 1;
+  }
+
+  /** Waits for all records so far. */
+  finish(): Promise<void> {
+    return this.#window.empty();
+  }
+
+  #write(entry: BoundedEntry): void {
+    const { target } = this;
+    const overwrites = this.#overwrites;
+    const creating = isField(entry) ? createField(target, entry, overwrites) : createBounded(target, entry, overwrites);
+    const counted = creating.then((result) => this.#report.count(result));
+    this.#window.add(counted, weightOf(entry));
+  }
+
+  /** The SDK keeps the order of calls on a key or a hash tag, so a counter that follows gets its bounds and its period. */
+  #setOwn(command: "Q.BOUND" | "Q.PERIOD", name: Uint8Array, properties: string): void {
+    const onError = (error: unknown): void => {
+      // A period outlasts the rule that has allowed it, so an export can have one that is now refused.
+      if (command !== "Q.PERIOD" || !isRefusedPeriod(error)) throw errorOfRule(decodeUtf8(name), error);
+      this.#notSet(name, `its period was not set: ${error.message}`);
+    };
+    this.#window.add(this.target.run([command, name, ...properties.split(" ")]).catch(onError));
+  }
+
+  #setPlan({ customer, plan }: CustomerPlanRecord): void {
+    const onError = (error: unknown): void => {
+      // A customer can have a plan that was removed at the moment at which it was given.
+      if (!hasCode(error, "NOT_FOUND", "INVALID_ARGUMENT")) throw errorOfRule(decodeUtf8(customer), error);
+      this.#notSet(customer, `its plan was not set: ${error.message}`);
+    };
+    this.#window.add(this.target.bulk.runIdempotent(["Q.PLAN", customer, plan]).catch(onError));
+  }
+
+  #notSet(name: Uint8Array, why: string): void {
+    this.#report.rules -= 1;
+    this.#report.count({ key: shownText(name), why, next: "again" });
+  }
+}
+
+function isRefusedPeriod(error: unknown): error is QuipuError {
+  return hasCode(error, "INVALID_ARGUMENT", "ONLY_UP");
+}
+
+function errorOfRule(name: string, error: unknown): unknown {
+  if (!(error instanceof QuipuError)) return error;
+  return new QuipuError(error.code, `cannot set the rule for ${name}: ${error.message}`, {
+    outcome: error.outcome,
+    cause: error,
+  });
+}

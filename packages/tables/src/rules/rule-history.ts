@@ -1,0 +1,62 @@
+/** The history of a shard's rules: what they remember of earlier ones, and what an export therefore needs besides the list. */
+import { type Codec, codec } from "@quipu/core";
+import { compareBytes } from "../common/store-key.ts";
+import { type Floors, floorsCodec, higherFloors } from "./floors.ts";
+import { type KeptSince, keptSinceCodec, laterOf } from "./kept-since.ts";
+import { type Rule, type RuleList, rulesCodec, rulesMax } from "./rule.ts";
+import { RuleSet } from "./rule-set.ts";
+import { isSameWindow } from "./window.ts";
+
+export interface EarlierRetention {
+  /**
+   * `shortestMs` applies to idempotency keys whose time is before this one. 0 if retention has never depended on rules.
+   */
+  readonly untilMs: number;
+  readonly shortestMs: number;
+}
+
+export interface RuleHistory {
+  readonly retention: EarlierRetention;
+  readonly keptSince: KeptSince;
+  readonly floors: Floors;
+  /** The windows that remember a change, as rules without other properties. */
+  readonly windows: RuleList;
+}
+
+export const ruleHistoryCodec: Codec<RuleHistory> = codec.struct<RuleHistory>({
+  retention: codec.struct<EarlierRetention>({ untilMs: codec.varint, shortestMs: codec.varint }),
+  keptSince: keptSinceCodec,
+  floors: floorsCodec,
+  windows: rulesCodec,
+});
+
+/** Returns the history of two shards together. They have the same rules, so the windows of either will do. */
+export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory {
+  const earlier = [one.retention, other.retention].filter(({ untilMs }) => untilMs > 0);
+  const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
+  return {
+    retention: untilMs === 0 ? one.retention : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
+    keptSince: laterOf(one.keptSince, other.keptSince),
+    floors: higherFloors(one.floors, other.floors),
+    windows: one.windows,
+  };
+}
+
+export function changedWindowsOf({ rules }: RuleList): RuleList {
+  const changed = rules.filter(({ window }) => (window?.previous ?? window?.forgottenAtMs) !== undefined);
+  return { version: 0, rules: changed.map(({ database, prefix, window = null }) => ({ database, prefix, window })) };
+}
+
+/** Returns the rules in force with the changes that `windows` remember, wherever they have the same windows. */
+export function withChangedWindows(inForce: RuleSet, windows: RuleList): RuleSet {
+  const rules: Rule[] = [...inForce.list.rules];
+  for (const { database, prefix, window = null } of windows.rules) {
+    const present = window?.forgottenAtMs === undefined ? window : null;
+    if (!isSameWindow(inForce.ruleFor(database, prefix).window, present)) continue;
+    const at = rules.findIndex((rule) => rule.database === database && compareBytes(rule.prefix, prefix) === 0);
+    if (at >= 0) rules[at] = { ...(rules[at] as Rule), window };
+    else if (rules.length < rulesMax) rules.push({ database, prefix: prefix.slice(), window });
+  }
+  const next = new RuleSet({ version: inForce.list.version, rules });
+  return windows.rules.length === 0 || next.problem !== undefined ? inForce : next;
+}
