@@ -23,7 +23,13 @@ async function fill(client: Client, lines: readonly string[]) {
   for (const [line, reply] of await run(client, lines)) expect(String(reply), line).not.toMatch(/^-[A-Z]/);
 }
 
-const plansWith = (pro: object) => JSON.stringify({ default: "pro", period: { every: "year" }, plans: { pro, free: {} }, shared: { all: { meter: "tokens", max: 9_000, every: "year" } } });
+const plansWith = (pro: object) =>
+  JSON.stringify({
+    default: "pro",
+    period: { every: "year" },
+    plans: { pro, free: {} },
+    shared: { all: { meter: "tokens", max: 9_000, every: "year" } },
+  });
 const yearly = { meter: "tokens", included: 100, then: "credit", every: "period" };
 
 /** Each is also a retry in the copy. */
@@ -50,11 +56,20 @@ test.each([
   const sha = String(await admin("SCRIPT", "LOAD", "return 7"));
   await fill(admin, [
     ...["MSET stock:a 10 stock:b 10 below -5 text hello big 9007199254740993", "Q.RULE SET stock: MIN 0"],
-    ...["Q.RULE SET below MIN 0 FORCE", "Q.RULE SET use: EVERY 1s KEEP 1000", "Q.BOUND stock:b MAX 20", "INCRBY use:a 3"],
+    ...[
+      "Q.RULE SET below MIN 0 FORCE",
+      "Q.RULE SET use: EVERY 1s KEEP 1000",
+      "Q.BOUND stock:b MAX 20",
+      "INCRBY use:a 3",
+    ],
     ...["HSET hash z 1 a text", "PEXPIREAT hash 4102444800000", "SADD set x y", "ZADD board 1.5 ann -inf bob"],
     ...changes,
     ...["Q.HOLD cart 600000 ADD stock:a -2 ADD stock:b -3", "Q.HOLD late 1 ADD stock:a -1 ADD stock:b -1"],
-    ...["Q.PLAN api:{idle} free", "Q.PERIOD api:{acme} EVERY year FROM 2020-05-17", "Q.GRANT api:credit:{acme} topup 50"],
+    ...[
+      "Q.PLAN api:{idle} free",
+      "Q.PERIOD api:{acme} EVERY year FROM 2020-05-17",
+      "Q.GRANT api:credit:{acme} topup 50",
+    ],
     "Q.ADMIT api:{acme} ID done USE tokens 30 USE calls 2",
     "Q.ADMIT api:{acme} ID job FOR 600000 ESTIMATE tokens 90",
     ...["Q.LOCK door 60000", "SELECT 3", "SET three 3", "Q.ONCE third INCR three", "SELECT 0"],
@@ -76,18 +91,40 @@ test.each([
 
   const questions = [
     ...changes,
-    ...["MGET stock:a stock:b below text big credit", "Q.AVAILABLE stock:a stock:b", "HGETALL hash", "PEXPIRETIME hash"],
-    ...["SMEMBERS set", "ZRANGE board 0 -1 WITHSCORES", "Q.RULE LIST", "INCRBY stock:b 99", `EVALSHA ${sha} 0`, "DBSIZE"],
+    ...[
+      "MGET stock:a stock:b below text big credit",
+      "Q.AVAILABLE stock:a stock:b",
+      "HGETALL hash",
+      "PEXPIRETIME hash",
+    ],
+    ...[
+      "SMEMBERS set",
+      "ZRANGE board 0 -1 WITHSCORES",
+      "Q.RULE LIST",
+      "INCRBY stock:b 99",
+      `EVALSHA ${sha} 0`,
+      "DBSIZE",
+    ],
     ...["Q.WINDOWS use:a", "Q.ONCE order-1 DECRBY stock:a 2", "Q.SETTLE cart", "Q.SETTLE late", "MGET stock:a stock:b"],
     ...["Q.AVAILABLE api:credit:{acme}", "Q.REPORT api:{acme} job FINISH TOTAL tokens 95", "Q.USAGE api: TOP 9"],
-    ...["Q.ADMIT api:{acme} ID done USE tokens 30 USE calls 2", "MGET api:credit:{acme} api:calls:{acme} api:all:{:shared}"],
-    ...["Q.AVAILABLE api:credit:{acme} api:all:{:shared}", "Q.PLAN api:{idle} DEFAULT", "SELECT 3", "Q.ONCE third INCR three"],
+    ...[
+      "Q.ADMIT api:{acme} ID done USE tokens 30 USE calls 2",
+      "MGET api:credit:{acme} api:calls:{acme} api:all:{:shared}",
+    ],
+    ...[
+      "Q.AVAILABLE api:credit:{acme} api:all:{:shared}",
+      "Q.PLAN api:{idle} DEFAULT",
+      "SELECT 3",
+      "Q.ONCE third INCR three",
+    ],
   ];
   // Only times that count from now differ, and those at which each shard got the rules.
   const answersOf = async (server: SecuredServer) => {
     const own = await run(await server.client(token), ["Q.ONCE own DECRBY stock:a 1"]);
     const replies = await run(await server.client(adminSecret), questions);
-    return [...own, ...replies].map((each) => JSON.stringify(each).replaceAll(/(?<=[,[ ])\d{8,11}\b|(?<=holdEndMs=|"use:a",)\d+/g, "ms"));
+    return [...own, ...replies].map((each) =>
+      JSON.stringify(each).replaceAll(/(?<=[,[ ])\d{8,11}\b|(?<=holdEndMs=|"use:a",)\d+/g, "ms"),
+    );
   };
   const original = await answersOf(source);
   expect(original.filter((each) => /"-(?!OUTOFBOUNDS|IDEMPOTENCY|HOLDENDED)[A-Z]/.test(each))).toEqual([]);
@@ -107,8 +144,16 @@ test("a slot with more entries than one command takes, and a window that ends be
   expect(await quipu(source, `export ${file}`)).toMatchObject({ code: 0 });
   await sleep(2_000);
   for (let round = 0; round < 2; round++) expect(await quipu(copy, `import ${file}`)).toMatchObject({ code: 0 });
-  const questions = ["Q.AVAILABLE {a}stock", "ZCARD {a}board", "ZRANK {a}board member-8000", "Q.SETTLE {a}job", "Q.WINDOWS use:{a}"];
-  const [original, copied] = await Promise.all([admin, await copy.client(adminSecret)].map((each) => run(each, questions)));
+  const questions = [
+    "Q.AVAILABLE {a}stock",
+    "ZCARD {a}board",
+    "ZRANK {a}board member-8000",
+    "Q.SETTLE {a}job",
+    "Q.WINDOWS use:{a}",
+  ];
+  const [original, copied] = await Promise.all(
+    [admin, await copy.client(adminSecret)].map((each) => run(each, questions)),
+  );
   expect(copied?.slice(0, 4)).toEqual(original?.slice(0, 4));
   expect(JSON.stringify(copied?.[4]).match(/,"?7"?,/g)).toHaveLength(1);
 });
@@ -116,9 +161,15 @@ test("a slot with more entries than one command takes, and a window that ends be
 test("nothing is imported from a file that is cut off or damaged, or by a user who is no admin", async () => {
   const [source, copy] = await Promise.all([openSecured(), openSecured()]);
   const token = await source.add("shop", { write: [""] });
-  await fill(await source.client(adminSecret), ["Q.RULE SET a MIN 0", "Q.ONCE id INCRBY a 5", "Q.HOLD cart 60000 ADD a -1"]);
+  await fill(await source.client(adminSecret), [
+    "Q.RULE SET a MIN 0",
+    "Q.ONCE id INCRBY a 5",
+    "Q.HOLD cart 60000 ADD a -1",
+  ]);
   const file = path.join(root, "small.jsonl");
-  expect(await quipu(source, "export", token)).toMatchObject({ stderr: expect.stringMatching(/needs an admin.*--database 0/) });
+  expect(await quipu(source, "export", token)).toMatchObject({
+    stderr: expect.stringMatching(/needs an admin.*--database 0/),
+  });
   expect(await quipu(source, "export --database 0", token)).toMatchObject({
     stdout: '{"rule":"a","properties":"MIN 0"}\n{"key":"a","value":"5"}\n',
     stderr: expect.stringContaining("leaves out holds, idempotency keys"),

@@ -29,7 +29,9 @@ async function openQuipu() {
   const load = (text: string) => {
     const file = path.join(root, `${port}.jsonl`);
     writeFileSync(file, text);
-    return InputFile.with(file, (input) => importFile({ targetOf: () => Promise.resolve(target), input, format: "jsonl", overwrites: false }));
+    return InputFile.with(file, (input) =>
+      importFile({ targetOf: () => Promise.resolve(target), input, format: "jsonl", overwrites: false }),
+    );
   };
   const apply = (file: object) => target.bulk.runIdempotent(["Q.PLANS", "APPLY", JSON.stringify(file)]);
   return { ask: (line: string) => client.ask(line), exported, load, apply };

@@ -66,7 +66,8 @@ export type { MachineStatistics } from "./machine/machine-view.ts";
 export type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 export type { DatabaseStatistics } from "@quipu/tables/counters/counter-sizes";
 export { isStep } from "./record/step-commands.ts";
-export { readOperation,
+export {
+  readOperation,
   type DatabaseOperation,
   eachKey,
   isOnCustomer,
@@ -137,7 +138,8 @@ export {
 export { isWarningLevel, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { isRate, type Rate } from "@quipu/tables/rules/rate";
 export { conflictOf, RuleSet } from "@quipu/tables/rules/rule-set";
-export { encodeRules,
+export {
+  encodeRules,
   decodeRules,
   retentionMsMax,
   type Rule,
@@ -177,7 +179,9 @@ export {
 } from "./watch/key-watch.ts";
 export { warnedName, type WarnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 export { type ChangeCause, type KeyChange, KeyHistory, ofGap } from "./history/key-history.ts";
-export { ownerPrefix, ownerOf,
+export {
+  ownerPrefix,
+  ownerOf,
   isWithinShare,
   ownedId,
   OwnerUsage,
@@ -222,13 +226,27 @@ export {
   verdictOf,
 } from "./plans/shared-steps.ts";
 export { type CheckedPlans, checkPlans } from "./book/check-plans.ts";
-export { bookAt, compilePlans, rulesOfPlans, withImportedPlans, withoutPlans, withPlans } from "./book/compile-plans.ts";
+export {
+  bookAt,
+  compilePlans,
+  rulesOfPlans,
+  withImportedPlans,
+  withoutPlans,
+  withPlans,
+} from "./book/compile-plans.ts";
 export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from "./book/owned-rules.ts";
 export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";
 export { compareFirst, joinListedHolds } from "./holds/listed-holds.ts";
 export { isValidEntry } from "./dump/check-entry.ts";
 export { ruleHistoryCodec } from "@quipu/tables/rules/rule-history";
-export { type SharedEntry, sharedEntryCodec, type SlotEntry, slotEntryCodec, type SlotEntryOf, slotOfEntry } from "./dump/entries.ts";
+export {
+  type SharedEntry,
+  sharedEntryCodec,
+  type SlotEntry,
+  slotEntryCodec,
+  type SlotEntryOf,
+  slotOfEntry,
+} from "./dump/entries.ts";
 export { ClusterExport } from "./export/cluster-export.ts";
 export type { ExportedEntry, ShardExport } from "./export/shard-export.ts";
 export { importedEntriesMax } from "./operations/imports.ts";

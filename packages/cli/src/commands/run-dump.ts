@@ -28,7 +28,9 @@ export async function runDump(file: string, endpoint: string): Promise<void> {
       const location = await openLocation(path.join(directory, "backup"));
       const files = new BackupFiles({ ...location, compress: compressInline });
       const { id } = await create(files, new RemoteSource([endpoint], process.env)).catch((error: unknown) => {
-        throw hasCode(error, "NOT_PERMITTED") ? invalidConfiguration(`a complete export needs an admin. ${ofPart}`) : error;
+        throw hasCode(error, "NOT_PERMITTED")
+          ? invalidConfiguration(`a complete export needs an admin. ${ofPart}`)
+          : error;
       });
       const backup = await files.open(id);
       const atMs = backup.description.cutMs;

@@ -2,7 +2,15 @@
 import { ByteReader, ByteWriter, type Codec, type Int64, int64Parse, type Lsn, unlessMalformed } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { isUtf8 } from "node:buffer";
-import { outcomeCodec, ownerOf, ownerPrefix, type Position, ruleHistoryCodec, type SharedEntry, type SlotEntryOf } from "@quipu/state";
+import {
+  outcomeCodec,
+  ownerOf,
+  ownerPrefix,
+  type Position,
+  ruleHistoryCodec,
+  type SharedEntry,
+  type SlotEntryOf,
+} from "@quipu/state";
 import { z } from "zod";
 
 /** Maps a JSON value to any other. `decode` returns undefined if the value is invalid. */
@@ -11,7 +19,11 @@ function mapped<Json extends z.ZodType, Value>(
   decode: (value: z.output<Json>) => Value | undefined,
   encode: (value: Value) => z.output<Json>,
 ): z.ZodCodec<Json, z.ZodCustom<Value, Value>> {
-  return z.codec(json, z.custom<Value>((value) => value !== undefined), { decode: decode as never, encode });
+  return z.codec(
+    json,
+    z.custom<Value>((value) => value !== undefined),
+    { decode: decode as never, encode },
+  );
 }
 
 /** A property that is left out if it has the value `none`. */

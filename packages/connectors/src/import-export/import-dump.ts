@@ -3,7 +3,14 @@ import { createHash } from "node:crypto";
 import { ByteWriter, invalidConfiguration, QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { slot as slotNumber, tagOfSlot } from "@quipu/routing";
-import { importedEntriesMax, type Operation, type SharedEntry, type SlotEntry, slotOfEntry, writeOperation } from "@quipu/state";
+import {
+  importedEntriesMax,
+  type Operation,
+  type SharedEntry,
+  type SlotEntry,
+  slotOfEntry,
+  writeOperation,
+} from "@quipu/state";
 import { shownText } from "./entry.ts";
 import type { DumpRecord } from "./file-record.ts";
 import { type FileTarget, PlainImport } from "./import-plain.ts";
@@ -84,7 +91,9 @@ export class DumpImport {
       await this.#run([{ type: "loadScript", database: null, script, ...(owner === undefined ? {} : { owner }) }]);
     } else if (record.dump === "end") {
       if (this.#users.length === 0) return;
-      const added = await (await this.#plainOf(0)).target.bulk.runIdempotent(["Q.IMPORT", "USERS", JSON.stringify(this.#users)]);
+      const added = await (
+        await this.#plainOf(0)
+      ).target.bulk.runIdempotent(["Q.IMPORT", "USERS", JSON.stringify(this.#users)]);
       this.#report[this.#options.keepsTokens ? "users" : "usersWithoutToken"] = Number(added);
     } else {
       const plain = await this.#plainOf(record.database);
@@ -99,7 +108,8 @@ export class DumpImport {
     const slot = slotOfEntry(entry);
     const kind = entry.type === "members" ? "set" : "others";
     let group = this.#latest[kind];
-    const continues = group?.slot === slot && group.database === database && (kind === "others" || isSameSet(group, entry));
+    const continues =
+      group?.slot === slot && group.database === database && (kind === "others" || isSameSet(group, entry));
     if (group === undefined || !continues || !hasRoom(group, record)) {
       const isFull = this.#entries >= requestEntriesMax || this.#bytes + bytes > requestBytesMax;
       // The operations of a request run side by side, and the rest of a slot or a set must follow its beginning.
@@ -184,7 +194,8 @@ export class DumpImport {
   #plainOf(database: number): Promise<PlainImport> {
     const { targetOf, overwrites } = this.#options;
     const plain =
-      this.#plain.get(database) ?? targetOf(database).then((target) => new PlainImport(target, overwrites, this.#report));
+      this.#plain.get(database) ??
+      targetOf(database).then((target) => new PlainImport(target, overwrites, this.#report));
     this.#plain.set(database, plain);
     return plain;
   }
@@ -204,7 +215,8 @@ function hasRoom({ records, bytes }: Group, { bytes: added }: SlotRecord): boole
 
 function explainRefusal(error: unknown): never {
   if (!(error instanceof QuipuError) || error.outcome !== "definite") throw error;
-  if (error.code !== "NOT_PERMITTED" && error.code !== "INVALID_ARGUMENT" && error.code !== "VERSION_TOO_OLD") throw error;
+  if (error.code !== "NOT_PERMITTED" && error.code !== "INVALID_ARGUMENT" && error.code !== "VERSION_TOO_OLD")
+    throw error;
   const needs = "a complete export needs an admin, and a server of version 2.0 or later whose upgrade is finished";
   throw invalidConfiguration(`${needs} (${error.message}). Nothing was imported`);
 }

@@ -21,7 +21,13 @@ import type { BoundedEntry } from "./quipu-reader.ts";
 import { dumpFormat, periodText } from "./write-dump.ts";
 
 const headSchema = z.object({ format: z.int(), atMs: z.int().nonnegative() });
-const databaseSchema = z.object({ database: z.int().min(0).max(databaseCount - 1).default(0) });
+const databaseSchema = z.object({
+  database: z
+    .int()
+    .min(0)
+    .max(databaseCount - 1)
+    .default(0),
+});
 const noExtras = keyExtras.parse({});
 const extraNames = Object.keys(noExtras);
 const scratch = new ByteWriter(1024);
@@ -32,7 +38,8 @@ type Json = Readonly<Record<string, unknown>>;
 export function dumpStartOf(json: Json): DumpRecord | undefined {
   if (json["type"] !== "export" || "key" in json) return undefined;
   const { format, atMs } = checked(headSchema, json);
-  if (format > dumpFormat) throw new LineProblem(`this export is from Quipu ${String(json["version"])}; import it with that version`);
+  if (format > dumpFormat)
+    throw new LineProblem(`this export is from Quipu ${String(json["version"])}; import it with that version`);
   return { dump: "start", atMs };
 }
 
@@ -48,7 +55,11 @@ export function dumpRecordOf(whole: Json): DumpRecord {
     throw new LineProblem(`unknown type ${JSON.stringify(type)}; import one export at a time`);
   const entry = { type, ...checked(dumpSchemas[type as keyof typeof dumpSchemas], json) };
   if (type !== "token" && type !== "session" && type !== "ruleHistory") return slotRecord(database, entry as SlotEntry);
-  return { dump: "shared", entry: entry as SharedEntry, bytes: sizeOf(() => sharedEntryCodec.write(scratch, entry as SharedEntry)) };
+  return {
+    dump: "shared",
+    entry: entry as SharedEntry,
+    bytes: sizeOf(() => sharedEntryCodec.write(scratch, entry as SharedEntry)),
+  };
 }
 
 function untypedRecordOf(json: Record<string, unknown>, database: number, given: unknown): DumpRecord {
@@ -57,7 +68,8 @@ function untypedRecordOf(json: Record<string, unknown>, database: number, given:
   for (const name of hasExtras ? extraNames : []) Reflect.deleteProperty(json, name);
   const hasOnlyWindows = extras.windows.length > 0 && !("value" in json || "valueBase64" in json);
   const plain = plainRecordOf(hasOnlyWindows ? { ...json, value: "" } : json);
-  const stored = given === undefined ? undefined : checked(z.object({ stored: storedSchema }), { stored: given }).stored;
+  const stored =
+    given === undefined ? undefined : checked(z.object({ stored: storedSchema }), { stored: given }).stored;
   if ("value" in plain) {
     const { key } = plain;
     if (hasOnlyWindows) return slotRecord(database, { type: "key", key, value: null, expiresAtMs: null, ...extras });
@@ -92,7 +104,8 @@ function entryOf(plain: BoundedEntry, extras: KeyExtras): SlotEntry {
 /** Makes the checks of the server, so that it refuses nothing in the middle of an import. */
 function slotRecord(database: number, entry: SlotEntry, plain?: PlainRecord): DumpRecord {
   const bytes = sizeOf(() => slotEntryCodec.write(scratch, entry));
-  if (!isValidEntry(defaultLimits, entry)) throw new LineProblem("its properties do not fit together, or one is too long");
+  if (!isValidEntry(defaultLimits, entry))
+    throw new LineProblem("its properties do not fit together, or one is too long");
   return { dump: "slot", database, entry, bytes, plain };
 }
 
@@ -101,7 +114,9 @@ function sizeOf(write: () => void): number {
   try {
     write();
   } catch (error) {
-    throw error instanceof InvariantViolation ? new LineProblem(error.message.replace("cannot encode", "it has")) : error;
+    throw error instanceof InvariantViolation
+      ? new LineProblem(error.message.replace("cannot encode", "it has"))
+      : error;
   }
   return scratch.length;
 }

@@ -27,7 +27,10 @@ function linesOf({ input, format, isVerbatim }: RecordFile): AsyncIterable<reado
  * Reads the whole file, and adds each line that is invalid or doubtful to the report.
  * @throws QuipuError INVALID_CONFIGURATION if the file is not UTF-8, or its header is missing or doubtful
  */
-export async function checkFile(file: RecordFile, report: Report): Promise<{ readonly isDump: boolean; readonly lines: number }> {
+export async function checkFile(
+  file: RecordFile,
+  report: Report,
+): Promise<{ readonly isDump: boolean; readonly lines: number }> {
   // The CSV parser would replace invalid bytes.
   if (file.format === "csv") await finished(Readable.from(file.input.lines()).resume());
   // Names would not fit into memory, so only their hashes are kept.
@@ -56,7 +59,9 @@ export async function checkFile(file: RecordFile, report: Report): Promise<{ rea
 /** Of two values for one counter, neither can be chosen. An export of a sorted set that changes may repeat members. */
 function uniqueNameOf(content: FileLine["content"]): { readonly text: string; readonly entry: EntryName } | undefined {
   const { entry, database = 0 } = (content instanceof LineProblem ? undefined : keyIn(content)) ?? {};
-  return entry === undefined || entry.memberOf !== undefined ? undefined : { text: `${database} ${nameText(entry)}`, entry };
+  return entry === undefined || entry.memberOf !== undefined
+    ? undefined
+    : { text: `${database} ${nameText(entry)}`, entry };
 }
 
 function hashOf(name: string): number {

@@ -22,7 +22,8 @@ export async function* readJsonLines(file: InputFile): AsyncGenerator<readonly F
     yield lines.flatMap((line, index) => (line.trim() === "" ? [] : attempt(first + index, () => read(line))));
     next = first + lines.length;
   }
-  if (place === "dump") yield [{ line: next, content: new LineProblem("the export is cut off: its last line is missing") }];
+  if (place === "dump")
+    yield [{ line: next, content: new LineProblem("the export is cut off: its last line is missing") }];
 }
 
 function objectIn(line: string): Readonly<Record<string, unknown>> {

@@ -80,7 +80,11 @@ export function entryLines({ database, entry }: ExportedEntry): string {
       return line({ ...property("key", entry.key), properties: ruleText(entry.rule as Rule) }, database);
     case "period": {
       const { key, stored } = entry;
-      const json = { ...property("customer", key), properties: periodText(stored), stored: storedSchema.encode(stored) };
+      const json = {
+        ...property("customer", key),
+        properties: periodText(stored),
+        stored: storedSchema.encode(stored),
+      };
       return line(json, database);
     }
     case "plan":

@@ -9,7 +9,16 @@ const [key, user, mark] = [bytesOf("c{t}"), new Uint8Array(0), { lsn: lsn(1), in
 const fingerprint = { low: 1, high: 2 };
 const untilMs = startMs + 50_000;
 const totals = { amount: 9, expired: 0, revoked: 0, revocation: "none" } as const;
-const grant = { ...totals, id: bytesOf("p1"), user, left: 7, startsAtMs: 0, expiresAtMs: untilMs, closedAt: 0, ahead: 0 };
+const grant = {
+  ...totals,
+  id: bytesOf("p1"),
+  user,
+  left: 7,
+  startsAtMs: 0,
+  expiresAtMs: untilMs,
+  closedAt: 0,
+  ahead: 0,
+};
 const amounts = [{ key, delta: -2, mark, windowEndMs: 0, afterGrant: 0, stream: null }];
 const content = { amounts, owner: null, spread: null };
 const plainKey = { expiresAtMs: null, mark: null, isHeld: false, warned: 0, drain: null, grants: [], windows: [] };

@@ -314,7 +314,9 @@ export class Users {
     if (given === undefined) throw new QuipuError("INVALID_ARGUMENT", "these are not the users of an export");
     let count = 0;
     await this.#store((users) => {
-      const all = new Map([...given.map((user) => ({ ...user, exhausted: [] })), ...users].map((user) => [user.name, user]));
+      const all = new Map(
+        [...given.map((user) => ({ ...user, exhausted: [] })), ...users].map((user) => [user.name, user]),
+      );
       if (all.size > usersMax) throw new QuipuError("INVALID_ARGUMENT", `there would be more than ${usersMax} users`);
       count = all.size - users.length;
       return [...all.values()].toSorted(byName);

@@ -126,7 +126,8 @@ export function withImportedPlans(book: BookRule, own: readonly Rule[]): (presen
       refuseNested(present, book.prefix);
       return [...present.filter((rule) => !own.some(isAt(rule.prefix))), ...own];
     }
-    const hasSame = (limit: Limit): boolean => old.limits.some((each) => JSON.stringify(each) === JSON.stringify(limit));
+    const hasSame = (limit: Limit): boolean =>
+      old.limits.some((each) => JSON.stringify(each) === JSON.stringify(limit));
     if (book.plans.limits.every(hasSame)) return present;
     const advice = "delete them with quipu plans delete, or import into an empty server";
     throw badPlans("prefix", `${escapedName(book.prefix)} already has plans with other limits; ${advice}`);

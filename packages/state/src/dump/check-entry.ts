@@ -76,7 +76,11 @@ function isValidContent(name: Uint8Array, { amounts, spread, pass }: HoldContent
 }
 
 /** Every counter of the request has one entry, and every entry a slot of its own. */
-function isValidSpread(name: Uint8Array, own: number, { indexes, parts }: Extract<Spread, { type: "primary" }>): boolean {
+function isValidSpread(
+  name: Uint8Array,
+  own: number,
+  { indexes, parts }: Extract<Spread, { type: "primary" }>,
+): boolean {
   const all = [...indexes, ...parts.flatMap((part) => part.indexes)].sort((left, right) => left - right);
   const slots = new Set([name, ...parts.map(({ key }) => key)].map((key) => keySlot(key)));
   return (

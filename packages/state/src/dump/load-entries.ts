@@ -37,7 +37,9 @@ export function loadSlotEntries(state: State, operation: SlotImport): OutcomeVal
   const { database, key, entries } = operation;
   const slot = keySlot(key);
   const isUsable = (entry: SlotEntry): boolean =>
-    slotOfEntry(entry) === slot && isValidEntry(state.limits, entry) && (entry.type !== "members" || entries.length === 1);
+    slotOfEntry(entry) === slot &&
+    isValidEntry(state.limits, entry) &&
+    (entry.type !== "members" || entries.length === 1);
   if (database >= systemDatabase || !entries.every(isUsable)) return failure("INVALID_ARGUMENT");
   if (state.context.exhausted !== 0 || !state.shardHasRoom(2 * entries.length, 0)) return failure("OVERLOADED");
   const [first] = entries;
@@ -115,7 +117,12 @@ class Loader {
       case "endedHold":
         return this.#holdEntry(entry);
       case "receipt":
-        holds.putReceipt({ database, key: holdName as Uint8Array }, entry.receipt, entry.user, this.#kept(entry.untilMs));
+        holds.putReceipt(
+          { database, key: holdName as Uint8Array },
+          entry.receipt,
+          entry.user,
+          this.#kept(entry.untilMs),
+        );
         return true;
       case "endedPass":
         holds.closed.addReceipt(database, entry.key, entry.pass, entry.user, this.#kept(entry.untilMs));

@@ -117,7 +117,9 @@ export class ShardExport {
   *#plan(database: number, id: number): Generator<SlotEntry, void> {
     const { counters } = this.#state;
     const key = counters.key(id);
-    const plan = counters.rules.inherited(database, prefixOfCustomer(key)).book?.plans.get(counters.value(id) as number);
+    const plan = counters.rules
+      .inherited(database, prefixOfCustomer(key))
+      .book?.plans.get(counters.value(id) as number);
     if (plan !== undefined) yield { type: "plan", key, plan: plan.name };
   }
 

@@ -58,6 +58,8 @@ export const exportAndImport: Move = (source, meanwhile) => {
   // The log of the target begins anew, so it meets the positions that the source has used.
   const target = new Feed();
   const outcomes = target.apply(importOperations(cluster, entries, moment), machine.logTimeMs);
-  expect(outcomes.filter((outcome) => outcome.type === "error" || ("items" in outcome && outcome.items.length > 0))).toEqual([]);
+  expect(
+    outcomes.filter((outcome) => outcome.type === "error" || ("items" in outcome && outcome.items.length > 0)),
+  ).toEqual([]);
   return target;
 };

@@ -62,7 +62,11 @@ export class ClosedHolds {
   }
 
   /** Reads the hold's retained entry. Undefined for a receipt that a flush has removed. */
-  decode(database: number, id: Uint8Array, found: NonNullable<ReturnType<RetainedTable["find"]>>): FoundHold | undefined {
+  decode(
+    database: number,
+    id: Uint8Array,
+    found: NonNullable<ReturnType<RetainedTable["find"]>>,
+  ): FoundHold | undefined {
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
     const [state, expiresAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];

@@ -35,7 +35,8 @@ export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory
   const earlier = [one.retention, other.retention].filter(({ untilMs }) => untilMs > 0);
   const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
   return {
-    retention: untilMs === 0 ? one.retention : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
+    retention:
+      untilMs === 0 ? one.retention : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
     keptSince: laterOf(one.keptSince, other.keptSince),
     floors: higherFloors(one.floors, other.floors),
     windows: one.windows,

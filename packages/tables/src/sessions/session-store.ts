@@ -120,7 +120,8 @@ export class SessionStore implements EndingTable, TrackedEntries {
 
   *names(): Generator<{ readonly name: Uint8Array; readonly expiresAtMs: number }, void> {
     for (let id = 0; id < this.idLimit; id++)
-      if (this.isPresent(id)) yield { name: this.#table.key(id).subarray(expiryBytes), expiresAtMs: this.expiry.timeOf(id) };
+      if (this.isPresent(id))
+        yield { name: this.#table.key(id).subarray(expiryBytes), expiresAtMs: this.expiry.timeOf(id) };
   }
 
   remove(id: number): void {

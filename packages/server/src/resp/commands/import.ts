@@ -2,7 +2,15 @@
 import { ByteReader, unlessMalformed } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { changeRules, submit } from "@quipu/shard";
-import { decodeRules, hasPlans, itemsOf, numberOf, type Operation, readOperation, withImportedPlans } from "@quipu/state";
+import {
+  decodeRules,
+  hasPlans,
+  itemsOf,
+  numberOf,
+  type Operation,
+  readOperation,
+  withImportedPlans,
+} from "@quipu/state";
 import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { errorOf } from "../../common/outcome-values.ts";
 import { commandRows, container } from "../base/command-rows.ts";
@@ -22,7 +30,11 @@ function operationsIn(bytes: Uint8Array): readonly Operation[] {
   const operations: Operation[] = [];
   while (reader.remaining > 0) {
     const operation = unlessMalformed(() => readOperation(reader));
-    if (operation === undefined || !importedTypes.includes(operation.type) || operations.push(operation) > operationsMax)
+    if (
+      operation === undefined ||
+      !importedTypes.includes(operation.type) ||
+      operations.push(operation) > operationsMax
+    )
       throw malformed();
   }
   return operations;
@@ -50,7 +62,8 @@ function importEntries(connection: RespConnection, args: CommandArguments): Prom
 function importPlans({ server }: RespConnection, args: CommandArguments): Promise<number> {
   const { rules = [] } = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array))) ?? {};
   const [book, ...others] = rules.filter(hasPlans);
-  if (book === undefined || others.length > 0 || rules.some(({ database }) => database !== book.database)) throw malformed();
+  if (book === undefined || others.length > 0 || rules.some(({ database }) => database !== book.database))
+    throw malformed();
   const change = withImportedPlans(book, rules);
   return changeRules(server, { database: book.database, change, force: true }).then(Number);
 }
