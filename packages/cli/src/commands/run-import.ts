@@ -142,7 +142,7 @@ async function fromFile(file: RecordFile, options: ImportCommandOptions): Promis
       return client;
     },
     onProgress: (records) => bar.update(records),
-  }).finally(() => Promise.all(clients.map((client) => client.close())));
+  }).finally(() => void Promise.allSettled(clients.map((client) => client.close())));
   if (report.badLineCount === 0) bar.finish(report.read);
   finish(report, file.input.name, startMs, options);
 }

@@ -39,7 +39,8 @@ const line = (json: object, database: number = 0): string =>
   `${JSON.stringify(database === 0 ? json : { ...json, database })}\n`;
 
 function typed(type: keyof typeof dumpSchemas, entry: object, database?: number): string {
-  const { type: _, ...fields } = entry as { readonly type?: string };
+  const fields: { type?: string } = { ...entry };
+  delete fields.type;
   return line({ type, ...(dumpSchemas[type].encode(fields as never) as object) }, database);
 }
 
