@@ -76,14 +76,14 @@ export function readStoredRuns(release?: string): readonly StoredRun[] {
 }
 
 /**
- * Runs the scenarios, and replaces the stored logs. Resolves to the size of the file. Rejects, and writes nothing, if a run in
- * `kept` no longer means what it meant.
+ * Stores the runs in `kept`, and new ones for the other scenarios. Resolves to the size of the file. Rejects, and writes
+ * nothing, if a run in `kept` no longer means what it meant.
  */
 export async function writeStoredRuns(kept: readonly StoredRun[]): Promise<number> {
   for (const run of kept) replayRun(run, () => undefined);
   const writer = new ByteWriter();
   for (const [name, scenario] of scenarios()) {
-    const { logs, ...head } = withHashes(await recorded(name, scenario));
+    const { logs, ...head } = kept.find((run) => run.name === name) ?? withHashes(await recorded(name, scenario));
     writer.bytesWithLength(new TextEncoder().encode(JSON.stringify(head)));
     writer.varint(logs.length);
     for (const [shard, chunk] of logs) {
