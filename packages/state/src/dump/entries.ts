@@ -8,8 +8,8 @@ import { asciiCodec, fingerprintCodec, int64OrNull, listOf, positionCodec } from
 import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
 import { ContentHash } from "@quipu/tables/common/hash";
 import type { Position } from "@quipu/tables/common/keys";
-import { bookLimits, grantLimits } from "@quipu/tables/common/limits";
-import { ownerBytesOf } from "@quipu/tables/common/owners";
+import { bookLimits, defaultLimits, grantLimits } from "@quipu/tables/common/limits";
+import { ownerBytesMax, ownerBytesOf } from "@quipu/tables/common/owners";
 import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
 import { grantCodec } from "@quipu/tables/counters/grant-list";
 import { holdContentCodec, type HoldContent } from "@quipu/tables/holds/hold";
@@ -132,12 +132,17 @@ export const slotEntryCodec = codec.union("type", {
 export type SlotEntry = codec.ValueOf<typeof slotEntryCodec>;
 export type SlotEntryOf<Type extends SlotEntry["type"]> = Extract<SlotEntry, { readonly type: Type }>;
 
+const sessionName = codec.checked(
+  bytes,
+  ({ length }) => length > defaultLimits.sessionIdBytesMax + ownerBytesMax && "a name that is too long",
+);
+
 /** The entries that every shard needs. */
 export const sharedEntryCodec = codec.union("type", {
   /** The highest fencing token of any lock. */
   token: [0, { token: varint }],
   /** An SDK session. Its replies stay behind, so it arrives as one that has ended. */
-  session: [1, { name: bytes, expiresAtMs: timeMs }],
+  session: [1, { name: sessionName, expiresAtMs: timeMs }],
   ruleHistory: [2, { history: ruleHistoryCodec }],
 });
 

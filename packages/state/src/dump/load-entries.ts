@@ -22,6 +22,7 @@ import { expiryOfNew } from "../access/windows.ts";
 import { scoreInSet, SortedSet } from "../collections/sorted-set.ts";
 import { isValidEntry } from "./check-entry.ts";
 import { holdNameOf, type SharedEntry, type SlotEntry, type SlotEntryOf, slotOfEntry } from "./entries.ts";
+import { canHold, earlierHolds, hasRoom, isNameHeld } from "./held-amounts.ts";
 import { joinHold } from "./join-hold.ts";
 
 export interface SlotImport extends KeyName {
@@ -54,7 +55,8 @@ export function loadSlotEntries(state: State, operation: SlotImport): OutcomeVal
 function loadMembers(state: State, database: number, entry: SlotEntryOf<"members">): OutcomeValue {
   const { key, of, members } = entry;
   const found = findForRead(state, database, key);
-  if (found >= 0 && state.counters.collections.typeOf(found) !== of) return array([integer(0)]);
+  const isTaken = found < 0 ? isNameHeld(state, { database, key }) : state.counters.collections.typeOf(found) !== of;
+  if (isTaken) return array([integer(0)]);
   if (hasExpired(state, entry)) return array([]);
   const set = new SortedSet(state, { database, key }, of);
   for (const { member, score } of members) {
@@ -136,20 +138,27 @@ class Loader {
   /** A key whose window has closed since an earlier import has left that window behind, and must not come again. */
   #key(entry: SlotEntryOf<"key">): boolean {
     const state = this.#state;
-    const { counters, lsn, index, logTimeMs } = state;
-    const { key, value, drain } = entry;
+    const { counters, holds, lsn, index, logTimeMs } = state;
+    const { key, value, mark, drain } = entry;
     const name = { database: this.#database, key };
-    if (counters.find(name.database, key) >= 0 || counters.windows.bytesOf(name) > 0) {
+    const exists = counters.find(name.database, key) >= 0 || counters.windows.bytesOf(name) > 0;
+    const earlier = exists || mark === null ? [] : earlierHolds(state, name, mark);
+    const portions = earlier.flatMap((each) => each.portions);
+    const suitsHolds =
+      value === null || (typeof value === "object" ? !isNameHeld(state, name) : hasRoom(state, name, value, portions));
+    if (exists || !suitsHolds) {
       this.#present.add(keyText(name.database, key));
       return false;
     }
     counters.windows.import(name, entry.windows);
     if (value === null) return true;
+    for (const each of earlier) holds.giveBack(each.id, [each.amount]);
     const id = counters.ensure(name.database, key);
     counters.setWarned(id, entry.warned);
     counters.write(id, typeof value === "object" ? value.slice() : value, lsn, index);
-    if (entry.mark !== null) counters.setHeldMark(id, entry.mark);
+    if (mark !== null) counters.setHeldMark(id, mark);
     counters.setGrants(id, storeGrants(inOrder(entry.grants)));
+    for (const each of earlier) holds.take(each.id, [each.amount]);
     setExpiry(state, id, entry.expiresAtMs);
     if (drain === null) counters.rates.start(id);
     else counters.rates.set(id, { ...drain, changedAtMs: Math.min(drain.changedAtMs, logTimeMs) });
@@ -163,7 +172,8 @@ class Loader {
     const hash = counters.find(this.#database, key);
     const name = fieldName(this.#database, key, field);
     const found = counters.find(name.database, name.key);
-    if (hash >= 0 && counters.collections.typeOf(hash) !== "hash") return false;
+    if (hash < 0 ? isNameHeld(state, { database: this.#database, key }) : counters.collections.typeOf(hash) !== "hash")
+      return false;
     if (found >= 0 && !counters.fields.isLeft(found)) return false;
     if (hasExpired(state, entry)) return true;
     const id = putField(state, name, typeof value === "object" ? value.slice() : value);
@@ -196,8 +206,10 @@ class Loader {
     // The parts of a pass stay apart on any shard.
     const spread = planHoldOf(entry.key) === undefined ? entry.content?.spread : null;
     const id = spread?.type === "part" ? spread.primary : entry.key;
+    // After a split, some replicas still have the ended holds of other slots.
+    const mayBeJoined = id !== entry.key && this.#state.slots?.has(keySlot(id)) !== false;
     // An earlier import has made this part one with its hold.
-    if (id !== entry.key && this.#state.holds.lookUp(this.#database, id)?.content().spread === null) return true;
+    if (mayBeJoined && this.#state.holds.lookUp(this.#database, id)?.content().spread === null) return true;
     if (entry.type === "endedHold") this.#endedHold(entry);
     else if (!this.#hold(entry)) return false;
     if (spread) joinHold(this.#state, this.#database, id);
@@ -207,6 +219,7 @@ class Loader {
   #hold({ key, user, fingerprint, openedAtMs, expiresAtMs, content }: SlotEntryOf<"hold">): boolean {
     const database = this.#database;
     if (content.amounts.some((amount) => this.#present.has(keyText(database, amount.key)))) return false;
+    if (!content.amounts.every((amount) => canHold(this.#state, database, amount))) return false;
     const { spread } = content;
     const asksOther = spread?.type === "part" && compareBytes(spread.primary, key) !== 0;
     const end = endAt(Math.max(expiresAtMs + this.#ageMs, asksOther ? this.#partsEndMs : 0));
