@@ -5,11 +5,14 @@
 import fc from "fast-check";
 import { ByteWriter, type Lsn, lsn } from "@quipu/core";
 import { isFullEffort } from "@quipu/processes/testing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { eachEntry, writeEntry } from "@quipu/tables/common/store-entry";
 import { expect, test } from "vitest";
 import { versionAt } from "../src/access/version.ts";
 import { withPlans } from "../src/book/compile-plans.ts";
+import { slotOfEntry } from "../src/dump/entries.ts";
+import { ClusterExport } from "../src/export/cluster-export.ts";
 import { type KeyChange, KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { notedKeysMax } from "../src/operations/databases.ts";
@@ -20,7 +23,7 @@ import { modelScripts } from "../src/testing/model-scripts.ts";
 import { scriptOf } from "../src/testing/scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
-import { grant, growth, hold, partOf, settleWith, windowRule } from "./support/hold-commands.ts";
+import { grant, growth, hold, partOf, settle, settleWith, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { adopting, rateCommand, rateSchedule } from "./support/rate-operations.ts";
 import { stamped } from "./support/views.ts";
@@ -320,6 +323,24 @@ test("a transaction that watches an absent key needs the whole shard, because re
   const watches = [{ ...name, version: versionAt(feed.machine["state"], name) }];
   const operations = [{ type: "add", ...name, delta: 7 }] as const;
   log.push(logged(feed, [{ type: "transaction", watches, conditions: [], atomicity: "each", operations }], 12));
+  const [part, whole] = [historyOf("a", false), historyOf("a", true)];
+  for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
+  expect((part.isTied ? whole : part).value).toBe(7);
+});
+
+test("an imported hold in parts needs the whole shard, which joins them", () => {
+  const source = new Feed();
+  logged(source, [add("a", 10), hold("cart", 60_000, { a: -3 })], 10);
+  const slots = ["a", "cart"].map((key) => keySlot(bytesOf(key))).sort((left, right) => left - right);
+  const shard = new ClusterExport().open(source.machine, SlotSet.of(slots.map((slot) => [slot, slot] as const)));
+  const entries = [...shard.entries()].map(({ entry }) => entry);
+  const imports = ["a", "cart"].map((name): Command => {
+    const key = bytesOf(name);
+    const own = entries.filter((entry) => slotOfEntry(entry) === keySlot(key));
+    return { type: "importSlot", database: 0, key, exportedAtMs: 10, partsStayMs: 5_000, entries: own };
+  });
+  const feed = new Feed(new CounterMachine());
+  const log = [...imports, settle("cart")].map((command) => logged(feed, [command], 20));
   const [part, whole] = [historyOf("a", false), historyOf("a", true)];
   for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
   expect((part.isTied ? whole : part).value).toBe(7);

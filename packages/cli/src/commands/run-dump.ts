@@ -15,12 +15,23 @@ import { create } from "./run-backup.ts";
 
 const ofPart = "To export only the keys and rules of one database, add --database 0";
 
+/** A string can't hold the lines of a thousand large values. */
+const pieceLength = 1024 * 1024;
+
 export async function runDump(file: string, endpoint: string): Promise<void> {
   if (!/^https?:/.test(endpoint))
     throw invalidConfiguration(`a complete export needs an --endpoint of the form http://host:port. ${ofPart}`);
   lowerPriority();
   const output = await openOutput(file);
-  const write = (lines: Iterable<string>): Promise<void> => output.write(encodeUtf8([...lines].join("")));
+  const write = async (lines: Iterable<string>): Promise<void> => {
+    let text = "";
+    for (const line of lines) {
+      if ((text += line).length < pieceLength) continue;
+      await output.write(encodeUtf8(text));
+      text = "";
+    }
+    await output.write(encodeUtf8(text));
+  };
   const bar = new Progress({ label: "exporting" });
   let count = 0;
   try {

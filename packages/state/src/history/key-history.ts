@@ -651,6 +651,9 @@ function relationOfAll(slot: number, operations: readonly Operation[], names: re
   for (const operation of operations) {
     // Operations on a whole database do the same for each slot.
     if (!eachKey(operation, take) && !isRead(operation)) isHere = true;
+    // An import joins the entries of a hold, which are in several slots.
+    if (operation.type === "importSlot" && operation.entries.some((each) => "content" in each && each.content?.spread))
+      isElsewhere = true;
   }
   if (isHere && isElsewhere) return "tied";
   return isHere ? "concerns" : "none";
