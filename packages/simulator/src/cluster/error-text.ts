@@ -13,3 +13,8 @@ export function rootOf(error: unknown): unknown {
 export function describe(error: unknown): string {
   return error instanceof Error ? `${error.name}: ${error.message}` : String(error);
 }
+
+/** True if the text has the message of a request that was refused for a time in doubt. */
+export function tellsOfDoubt(text: string): boolean {
+  return text.includes("does not trust its clock");
+}

@@ -11,10 +11,11 @@ import { Users } from "quipudb/users/users";
 import { SimulatedClock } from "../clock.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
+import { tellsOfDoubt } from "./error-text.ts";
 import type { ClusterHost } from "./host.ts";
 import type { LoadOptions } from "./load.ts";
 
-type Options = Pick<LoadOptions, "hosts" | "scheduler" | "random" | "trace" | "guard" | "wanted">;
+type Options = Pick<LoadOptions, "hosts" | "scheduler" | "random" | "trace" | "guard" | "wanted" | "effects">;
 
 const latencyUsMax = 500;
 const stallUsMax = 1_000_000;
@@ -111,7 +112,10 @@ class SimulatedConnection implements ClientSocket {
       opened: () => undefined,
       received: (bytes) => {
         // A process that was killed in the middle of an event still runs to the end of that event.
-        if (this.incarnation.alive) this.#send(this.#toClient, bytes, (piece) => this.isOpen && events.received(piece));
+        if (!this.incarnation.alive) return;
+        // The SDK repeats some refused requests by itself, so its workload never sees these replies.
+        if (tellsOfDoubt(new TextDecoder().decode(bytes))) options.effects.count("refused for a time in doubt");
+        this.#send(this.#toClient, bytes, (piece) => this.isOpen && events.received(piece));
       },
       closed: () => this.#toClient.send(() => this.#close()),
     });

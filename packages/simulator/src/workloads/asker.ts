@@ -19,7 +19,7 @@ import {
   senderOf,
   shortageBits,
 } from "@quipu/state";
-import { describe } from "../cluster/error-text.ts";
+import { describe, tellsOfDoubt } from "../cluster/error-text.ts";
 import type { ClusterHost } from "../cluster/host.ts";
 import type { ClusterFailpointSet } from "../cluster/failpoint-set.ts";
 import type { AdminPort } from "../cluster/node-under-test.ts";
@@ -237,7 +237,7 @@ export class Asker {
           });
         }),
     );
-    if (error?.message.includes("does not trust its clock") === true) effects.count("refused for a time in doubt");
+    if (error !== undefined && tellsOfDoubt(error.message)) effects.count("refused for a time in doubt");
     if (error !== undefined) await this.pause(error.code === "OVERLOADED" ? shortageRetryUsMax : retryUsMax);
     return error;
   }
