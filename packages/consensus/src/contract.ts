@@ -117,7 +117,9 @@ export type Input<Message> =
    * A hint that the process of a member has ended. If that is the leader, this member no longer refuses votes for its
    * sake, and stands for election if `campaigns` is set.
    */
-  | { readonly type: "leaderDown"; readonly member: MemberId; readonly campaigns: boolean };
+  | { readonly type: "leaderDown"; readonly member: MemberId; readonly campaigns: boolean }
+  /** A leader sends each member a heartbeat at once. No time passes, so no timeout ends before they can answer. */
+  | { readonly type: "heartbeatNow" };
 
 /** The reason why a request was refused. All reasons are definite: nothing was or will be appended. */
 export type ReplyReason =

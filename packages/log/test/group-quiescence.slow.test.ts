@@ -176,3 +176,28 @@ test.each(bothEngines)(
     }
   },
 );
+
+test.each(bothEngines)("%s: a leader that wakes gives the others time to answer, and still leads", async (engine) => {
+  // An election timeout that is little longer than two heartbeats.
+  const core = { electionTicks: 5, heartbeatTicks: 2 };
+  const cluster = await TestCluster.open({ engine, core, settings: { quiesceAfterTicks: 6 } });
+  const leader = await cluster.untilLeader();
+  const group = cluster.group(leader) as AnyGroup;
+  const { leadership } = group;
+  const forTicks = (count: number): Promise<void> => {
+    const endTicks = group.nowTicks + count;
+    return cluster.until(() => group.nowTicks >= endTicks, 2_000);
+  };
+  // Each round quiesces in another tick of the election timeout, soon after an entry that replaces a heartbeat.
+  for (let round = 0; round < 12; round++) {
+    group.wake();
+    await forTicks(1);
+    group.wake();
+    await forTicks(3);
+    await cluster.until(cluster.node(leader).log.append([bytesOf("x")]));
+    await cluster.until(() => group.isQuiesced, 2_000);
+    await cluster.forMs(20);
+    group.wake();
+    expect(group.leadership).toEqual(leadership);
+  }
+});

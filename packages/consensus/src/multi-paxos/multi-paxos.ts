@@ -23,6 +23,7 @@ import {
   tickCandidate,
 } from "./proposer.ts";
 import { readBarrier } from "./reads.ts";
+import { broadcastHeartbeat } from "./replication.ts";
 import type { MultiPaxosSettings } from "./settings.ts";
 import { PaxosState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
@@ -73,6 +74,9 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
         break;
       case "installed":
         installed(state, input.start, input.isOwn === true);
+        break;
+      case "heartbeatNow":
+        if (state.role.role === "leader") broadcastHeartbeat(state, state.role);
         break;
       case "leaderDown":
         if (input.campaigns && state.leader === input.member) takeOver(state);

@@ -64,7 +64,7 @@ export function tickLeader(state: RaftState, leader: Leader): void {
       progress.active = false;
     }
   }
-  if (tickHeartbeat(leader, state.settings)) broadcastHeartbeat(state, leader);
+  if (tickHeartbeat(leader, state.settings)) broadcastHeartbeat(state, leader, "idle");
 }
 
 /** Checks whether a quorum has new entries, after the leader's own disk or another member has answered. */

@@ -31,6 +31,7 @@ import { changeMembers } from "./membership.ts";
 import type { AppendEntries, Heartbeat, RaftMessage, RequestVote, SnapshotNeeded } from "./messages.ts";
 import type { RaftFailpoint } from "./failpoint.ts";
 import { readBarrier } from "./reads.ts";
+import { broadcastHeartbeat } from "./replication.ts";
 import type { RaftSettings } from "./settings.ts";
 import { RaftState } from "./state.ts";
 import { startTransfer } from "./transfer.ts";
@@ -89,6 +90,9 @@ export class Raft implements ConsensusCore<RaftMessage> {
         break;
       case "installed":
         installed(state, input.start);
+        break;
+      case "heartbeatNow":
+        if (state.role.role === "leader") broadcastHeartbeat(state, state.role, "all");
         break;
       case "leaderDown":
         onLeaderDown(state, input.member, input.campaigns);

@@ -88,10 +88,13 @@ function sendAppend(state: RaftState, leader: Leader, to: MemberId, progress: Pr
   progress.commitSent = commit;
 }
 
-/** Sent periodically. Also tells members that they need a snapshot, and detects lost messages. */
-export function broadcastHeartbeat(state: RaftState, leader: Leader): void {
+/**
+ * Sent periodically. Also tells members that they need a snapshot, and detects lost messages. A member is "idle" unless
+ * it has acknowledged entries since the last heartbeat.
+ */
+export function broadcastHeartbeat(state: RaftState, leader: Leader, to: "all" | "idle"): void {
   for (const [member, progress] of leader.progress) {
-    if (!progress.needsHeartbeat()) continue;
+    if (!progress.needsHeartbeat() && to === "idle") continue;
     progress.probesForLoss = true;
     if (progress.state === "snapshot") sendSnapshotNeeded(state, leader, member, progress);
     else sendHeartbeat(state, leader, member, progress);

@@ -266,9 +266,11 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     if (!this.isQuiesced) return;
     const ticks = this.quiesce.wake(by);
     this.#onWoken();
-    const { leader } = this.#leadership;
+    const { role, leader } = this.#leadership;
     const isDown = leader !== undefined && this.quiesce.hasLostPremise && this.#nodeHeartbeats.isDown(leader);
     if (isDown) replaceLeader(this, this.#clock, leader);
+    // A follower may already be waiting for a heartbeat, and the answers show which entries were lost.
+    else if (role === "leader") this.run(() => this.step({ type: "heartbeatNow" }));
     else this.run(() => this.#tickCore(ticks));
   }
 

@@ -70,7 +70,7 @@ export class Quiescence {
   #premise: Premise | undefined;
   /** The group's time stands still while it is quiesced, so this is also the tick in which it woke. */
   #quiescedTicks = -Infinity;
-  /** The part of the last election timeout in which the core got no ticks. */
+  /** The ticks that the core did not get, and needs to notice a silence that began in its sleep. */
   #missedTicks = 0;
   /** The last tick in which the group had a reason to be awake. */
   #stirredTicks = 0;
@@ -183,8 +183,7 @@ export class Quiescence {
     if (this.#premise?.leader === member) this.#wakeOthers(membersOf(configuration));
     // All voters, so that their timeouts begin together if the leader does not answer.
     else if (by === undefined && !this.hasLostPremise) this.#wakeOthers(configuration.voters);
-    // A follower may already be waiting for a heartbeat. A Raft core omits the first after acknowledged entries.
-    if (leadership.role === "leader") return this.#heartbeatTicks * (this.hasLostPremise ? 1 : 2);
+    if (leadership.role === "leader") return 0;
     // The message may ask for a vote, which a core refuses unless it knows that its leader is silent.
     return by !== undefined && this.hasLostPremise ? this.#takeMissedTicks(Infinity) : 0;
   }
@@ -266,8 +265,9 @@ export class Quiescence {
     this.#isQuiesced = true;
     this.#premise = premise;
     this.#quiescedTicks = this.#host.nowTicks;
-    // A silence is noticed some ticks after an election timeout, and a leader's core may just have found its quorum.
-    this.#missedTicks = this.#electionTicks + missedTicksEach;
+    // A silence is noticed some ticks after an election timeout. A leader's core takes up to two to miss its quorum.
+    const isLeader = premise.leader === this.#host.member;
+    this.#missedTicks = this.#electionTicks + (isLeader ? this.#electionTicks : missedTicksEach);
   }
 
   #wakeOthers(members: readonly MemberId[]): void {
