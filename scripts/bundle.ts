@@ -34,12 +34,13 @@ const withoutUnused: Plugin = {
   },
 };
 
-/** `open()` uses the application's own SDK, so that its client and its errors are of the classes that the application knows. */
+/** `open()` does not use the bundled SDK, but one that is chosen at run time. */
 const sharedClient: Plugin = {
   name: "shared client",
   setup: (bundler) => {
+    const chosen = path.join(import.meta.dirname, "packages/chosen-sdk.ts");
     bundler.onResolve({ filter: /^quipudb-client$/ }, ({ importer }) =>
-      path.dirname(importer) === path.join(server, "dist/embedded") ? { external: true } : undefined,
+      path.dirname(importer) === path.join(server, "dist/embedded") ? { path: chosen } : undefined,
     );
   },
 };
@@ -47,7 +48,7 @@ const sharedClient: Plugin = {
 const { metafile } = await build({
   entryPoints: {
     main: path.join(server, "../cli/dist/main.js"),
-    library: path.join(server, "dist/mod.js"),
+    library: path.join(import.meta.dirname, "packages/library.ts"),
     "store-worker": path.join(server, "../platform/dist/ports/store-worker.js"),
     healthcheck: path.join(server, "dist/healthcheck.js"),
   },

@@ -1,13 +1,14 @@
 /**
  * Makes the two npm packages, after a build: `quipudb` (the server, the command `quipu`, and `open()`) and
  * `quipudb-client` (the SDK). Both are bundles, so that users install a handful of files. Writes them as directories
- * and as tarballs to `release/`, which is replaced, or to the directory given, which must be new or empty.
+ * and as tarballs to `release/`, which is replaced, or to the directory given, which must be new or empty. An
+ * installation from git gets the same `quipudb` (prepare.sh).
  */
 import { execFileSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build } from "esbuild";
-import { copyDeclarations } from "./packages/declarations.ts";
+import { copyDeclarations, sdkAlias } from "./packages/declarations.ts";
 import { copyReadme, removeDeadLinks } from "./packages/readme.ts";
 
 const root = path.resolve(import.meta.dirname, "..");
@@ -16,10 +17,11 @@ const release = path.resolve(process.argv[2] ?? path.join(root, "release"));
 interface Manifest {
   readonly version: string;
   readonly engines: object;
+  readonly bin?: object;
 }
 
-const manifestOf = (name: string): Manifest =>
-  JSON.parse(readFileSync(path.join(root, "packages", name, "package.json"), "utf8")) as Manifest;
+const manifestOf = (folder: string): Manifest =>
+  JSON.parse(readFileSync(path.join(root, folder, "package.json"), "utf8")) as Manifest;
 
 function write(directory: string, name: string, content: string | object): void {
   const file = path.join(directory, name);
@@ -35,16 +37,20 @@ function begin(name: string): string {
   return directory;
 }
 
-function makeServer(): string {
+/** `client` is the directory of the finished SDK. */
+function makeServer(client: string): string {
   const directory = begin("quipudb");
   const server = path.join(root, "packages/server");
-  const { version, engines } = manifestOf("server");
+  // For a git URL, npm reads these from the root before anything is built.
+  const { version, engines, bin } = manifestOf(".");
   for (const part of ["bin", "bundle"])
     cpSync(path.join(server, part), path.join(directory, part), { recursive: true });
   for (const part of ["docs", "deploy", "GLOSSARY.md", "SECURITY.md", "packages/client/README.md", "python/README.md"])
     cpSync(path.join(root, part), path.join(directory, part), { recursive: true });
   copyReadme(path.join(root, "README.md"), directory);
   renameSync(path.join(directory, "bundle/THIRD-PARTY-LICENSES"), path.join(directory, "THIRD-PARTY-LICENSES"));
+  // `open()` falls back on this copy (packages/library.ts). Users of a git URL pack the SDK from it.
+  cpSync(client, path.join(directory, "client"), { recursive: true });
   const types = copyDeclarations("server/dist/mod.d.ts", path.join(directory, "types"));
   write(directory, "package.json", {
     name: "quipudb",
@@ -55,19 +61,21 @@ function makeServer(): string {
     license: "Apache-2.0",
     type: "module",
     engines,
-    // Only `open()` needs it, so a server installs without it.
-    peerDependencies: { "quipudb-client": manifestOf("client").version },
+    peerDependencies: { "quipudb-client": manifestOf("packages/client").version },
     peerDependenciesMeta: { "quipudb-client": { optional: true } },
-    bin: { quipu: "bin/quipu", quipudb: "bin/quipu" },
+    bin,
+    // TypeScript takes the first of these that exists, as `open()` does.
+    imports: { [sdkAlias]: { types: ["quipudb-client", "./client/esm/index.d.ts"] } },
     exports: { ".": { types: `./types/${types}`, default: "./bundle/library.js" }, "./package.json": "./package.json" },
   });
+  removeDeadLinks(directory);
   return directory;
 }
 
 async function makeClient(): Promise<string> {
   const directory = begin("quipudb-client");
   const client = path.join(root, "packages/client");
-  const { version, engines } = manifestOf("client");
+  const { version, engines } = manifestOf("packages/client");
   for (const [format, folder] of [
     ["esm", "esm"],
     ["cjs", "commonjs"],
@@ -113,6 +121,7 @@ async function makeClient(): Promise<string> {
     exports: { ".": entry, "./fetch": fetchEntry, "./package.json": "./package.json" },
     sideEffects: false,
   });
+  removeDeadLinks(directory);
   return directory;
 }
 
@@ -121,8 +130,8 @@ else if (existsSync(release) && readdirSync(release).length > 0) {
   console.error(`${release} isn't empty. Name a new or empty directory.`);
   process.exit(1);
 }
-for (const directory of [makeServer(), await makeClient()]) {
-  removeDeadLinks(directory);
+const sdk = await makeClient();
+for (const directory of [makeServer(sdk), sdk]) {
   const packed = execFileSync("npm", ["pack", "--silent", "--pack-destination", release], { cwd: directory });
   console.log(path.join(path.relative(process.cwd(), release), packed.toString().trim()));
 }

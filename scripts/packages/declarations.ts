@@ -1,12 +1,15 @@
 /**
  * Types for a package whose code is a bundle: the declaration files of the workspace that can be reached from one of
- * them, with imports between workspace packages made relative. The SDK is a package of its own, and is not copied into others.
+ * them, with imports between workspace packages made relative. The SDK is a package of its own, and is only referred to.
  */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
 /** `from "x"` and `import("x")`, as tsc writes them. It also matches whole comments, which may contain such words. */
 const importPattern = /\/\*\*[^]*?\*\/|(\bfrom |\bimport\()"([^"]+)"/g;
+
+/** The name under which the declarations of `quipudb` import the SDK. Its package.json says where that is. */
+export const sdkAlias = "#sdk";
 
 const packages = path.resolve(import.meta.dirname, "../../packages");
 
@@ -23,7 +26,8 @@ export function copyDeclarations(entry: string, output: string): string {
     const from = file;
     const text = withoutInternals(readFileSync(path.join(packages, file), "utf8"))
       .replace(importPattern, (same, before: string, specifier: string | undefined) => {
-        if (specifier === undefined || specifier === "quipudb-client") return same;
+        if (specifier === undefined) return same;
+        if (specifier === "quipudb-client") return `${before}"${sdkAlias}"`;
         const target = declarationOf(from, specifier);
         open.push(target);
         const relative = path.relative(path.dirname(indexOf(from)), indexOf(target)).replace(/\.d\.ts$/, ".js");

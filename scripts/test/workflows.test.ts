@@ -16,8 +16,8 @@ test.skipIf(isMissing)("actionlint accepts the workflows", () => {
   expect({ status, output: stdout + stderr }).toEqual({ status: 0, output: "" });
 });
 
-test.skipIf(isMissing)("ShellCheck accepts the scripts of CI and of the chart", () => {
-  const scripts = [".ci/run", "scripts/install-peers.sh", "deploy/helm/provider.sh"];
+test.skipIf(isMissing)("ShellCheck accepts the scripts of CI, of an installation and of the chart", () => {
+  const scripts = [".ci/run", "bin/quipu", "scripts/install-peers.sh", "scripts/prepare.sh", "deploy/helm/provider.sh"];
   const { status, stdout, stderr } = spawnSync(toolPath("shellcheck"), scripts, options);
   expect({ status, output: stdout + stderr }).toEqual({ status: 0, output: "" });
 });
