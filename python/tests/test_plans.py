@@ -242,6 +242,19 @@ class Admissions(unittest.TestCase):
         name, (_, plans) = new_customer(), through(self, Proxy(self, b"Q.ADMIT", LOST, *REFUSED))
         self.assertEqual(plans.admit(name, ONE).limits["requests"].left, 2)
 
+    def test_one_that_lapses_before_its_reply_is_cancelled_and_admitted_anew(self) -> None:
+        name = new_customer("single")
+
+        def after_the_lapse(_: bytes, ask: Callable[[], bytes]) -> bytes:
+            wait_until(lambda: left(name)["running"] == 1)
+            return ask()
+
+        quipu, plans = through(self, Proxy(self, b"Q.ADMIT", LOST, after_the_lapse))
+        with plans.admit(name, ONE, estimate={"tokens": 9}, seconds=1) as entry:
+            self.assertTrue(entry.allowed and not entry.outage)
+        quipu.close()
+        self.assertEqual(left(name), {"requests": 2, "monthly": 1000, "running": 1})
+
     def test_known_amounts_need_one_round_trip(self) -> None:
         quipu, plans = through(self, proxy := Proxy(self, b"none"))
         with plans.admit(new_customer(), ONE) as entry:

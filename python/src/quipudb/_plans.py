@@ -1,6 +1,7 @@
 """The calls on the plans under one prefix, and on one of their customers."""
 
 import json
+import time
 from collections.abc import AsyncIterator, Mapping
 from datetime import date, datetime
 from types import EllipsisType
@@ -9,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 from ._cluster import checked_seconds
 from ._decision import Decision
-from ._errors import UnbookedPass
+from ._errors import HoldEnded, OutcomeUnknown, UnbookedPass
 from ._pass import (
     AsyncPass,
     IfUnavailable,
@@ -109,18 +110,27 @@ class AsyncPlans:
             raise ValueError(f"`seconds` must be from 1 to {LIFETIME_SECONDS_MAX}, not {seconds}")
         if checked_seconds(timeout) > ADMIT_SECONDS_MAX:
             raise ValueError(f"the `timeout` of an admission must be at most {ADMIT_SECONDS_MAX}, not {timeout}")
-        state = PassState(
-            self.prefix,
-            checked_value(customer, "customer"),
-            new_id() if id is None else checked_id(id),
-            {} if use is None else checked_amounts(use, "use"),
-            {} if per is None else checked_attributes(per),
-            {} if estimate is None else checked_amounts(estimate, "estimate"),
-            seconds,
-            checked_seconds(idle_seconds, "idle_seconds"),
-        )
-        # The application may be retrying its own id at this moment, and a cancellation would end that request.
-        return await admit(self._client, state, timeout, if_unavailable, may_cancel=id is None)
+        deadline = time.monotonic() + timeout
+        while True:
+            state = PassState(
+                self.prefix,
+                checked_value(customer, "customer"),
+                new_id() if id is None else checked_id(id),
+                {} if use is None else checked_amounts(use, "use"),
+                {} if per is None else checked_attributes(per),
+                {} if estimate is None else checked_amounts(estimate, "estimate"),
+                seconds,
+                checked_seconds(idle_seconds, "idle_seconds"),
+            )
+            try:
+                # The application may be retrying its own id at this moment, and a cancellation would end that request.
+                return await admit(self._client, state, timeout, if_unavailable, may_cancel=id is None)
+            except OutcomeUnknown as error:
+                cause = error.__cause__
+                if id is not None or not (isinstance(cause, HoldEnded) and cause.state == "expired"):
+                    raise
+                # The pass lapsed before an answer arrived, and is canceled. The request starts again with a new id.
+                timeout = max(0.001, deadline - time.monotonic())
 
     async def finish(self, customer: str, id: str, totals: Mapping[str, int], *, timeout: float | None = None) -> None:
         """Finishes a pass that another process has detached, as the pass's own `finish` would.
