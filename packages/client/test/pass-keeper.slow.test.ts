@@ -3,7 +3,7 @@ import { QuipuError } from "@quipu/core";
 import { VirtualClock } from "quipudb-client/testing";
 import { expect, test } from "vitest";
 import type { OnDecision, PassPorts } from "../src/passes/decision.ts";
-import { backlogMax, PassKeeper } from "../src/passes/keeper.ts";
+import { type AdmitOptions, backlogMax, PassKeeper } from "../src/passes/keeper.ts";
 
 test.each(["allow", "refuse"] as const)(
   "with %s, the queue is bounded, names what it drops, and drains gently",
@@ -47,3 +47,46 @@ test.each(["allow", "refuse"] as const)(
     expect([answers, mostAtOnce, keeper.finishAll()]).toEqual([backlogMax, 256, undefined]);
   },
 );
+
+test("a pass that lapses before its admission is answered is canceled, and admitted anew in the time that is left", async () => {
+  const clock = new VirtualClock();
+  const lapsed = new QuipuError("HOLD_ENDED", "expired", { refusal: { key: "", state: "expired" } });
+  const decision = {
+    verdict: "ALLOWED",
+    plan: "",
+    isOpen: false,
+    retryAfterMs: null,
+    limits: [],
+    isRepeated: false,
+  } as const;
+  const requests: string[] = [];
+  const keeper = new PassKeeper({
+    clock,
+    serverTimeMs: () => 1,
+    uniqueId: () => "id",
+    admit({ id }, { timeoutMs }, resolve, reject) {
+      requests.push(`admit ${id} within ${timeoutMs}`);
+      if (id === "id-1") resolve(decision);
+      else clock.setTimer(12_000, () => reject(lapsed));
+    },
+    report({ admission, ending }, resolve) {
+      requests.push(`${ending} ${admission.id}`);
+      resolve(decision);
+    },
+    isOutage: () => false,
+    warn: () => undefined,
+  });
+  const book = { prefix: "api:", onUnbooked: undefined };
+  const admit = (options: AdmitOptions) =>
+    keeper.admit(book, "acme", { requests: 1 }, { timeoutMs: 30_000, ...options });
+  // Only the application can tell what a new request under its own id should be.
+  const results = Promise.allSettled([admit({}), admit({ id: "own" })]);
+  await clock.pass(13_000);
+  expect(await results).toMatchObject([{ value: { allowed: true, id: "id-1" } }, { reason: lapsed }]);
+  expect(requests).toEqual([
+    "admit id-0 within 30000",
+    "admit own within 30000",
+    "CANCEL id-0",
+    "admit id-1 within 18000",
+  ]);
+});

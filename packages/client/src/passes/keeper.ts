@@ -145,11 +145,19 @@ export class PassKeeper implements JobOwner {
       if (this.#phase !== "open") throw closedError("definite");
       checkAdmitOptions(options);
       const { id, timeoutMs = defaults.timeoutMs, signal } = options;
-      const nowMs = this.#ports.clock.monotonicMs();
-      const admission = this.#admissionOf(book, customer, use, options, nowMs);
+      let nowMs = this.#ports.clock.monotonicMs();
+      let admission = this.#admissionOf(book, customer, use, options, nowMs);
+      const endMs = nowMs + timeoutMs;
       const care = careOf(book, options);
       const isUsual = timeoutMs === defaults.timeoutMs && signal === undefined;
       const settle = (result: Decision | QuipuError): void => {
+        if (id === undefined && result instanceof QuipuError && result.refusal?.state === "expired") {
+          // An attempt was admitted without an answer, and its pass has lapsed since. What it has booked must not stay.
+          this.#cancel(admission, care);
+          [admission, nowMs] = [this.renamed(admission), this.#ports.clock.monotonicMs()];
+          const limit = { timeoutMs: Math.max(1, endMs - nowMs), ...(signal && { signal }) };
+          return this.#ports.admit(admission, limit, settle, settle);
+        }
         // The application may be retrying its own id at this moment, and a cancellation would end that request.
         const isCancelable = id === undefined || mayCancel?.() === true;
         const pass =
