@@ -22,6 +22,9 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The upgrade test builds version 1.0.0 from the history.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: scripts/install-peers.sh --all
       - run: npm ci

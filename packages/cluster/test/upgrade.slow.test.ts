@@ -4,6 +4,7 @@ import { featureLevelMax as newer } from "@quipu/state";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { IdentityRegister } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { memoryMetadataStore } from "@quipu/log";
 import { rootRegister } from "../src/datastore/root.ts";
 
 const older = newer - 1;
@@ -156,6 +157,13 @@ test("a node that was rolled back just before the finish ends, and says why", as
   await cluster.until(() => cluster.host(3).fatal.length > 0);
   expect(cluster.host(3).fatal[0]).toMatchObject({ code: "VERSION_TOO_OLD" });
   expect(await cluster.count(1, "k")).toMatch(/\b1$/);
+});
+
+test("a node refuses a directory whose level is below its lowest", async () => {
+  const numbers = { cluster: 7, node: 1, generation: 0, incarnation: 1, startsAfter: 0 };
+  const register = new IdentityRegister(memoryMetadataStore());
+  await register.store({ ...numbers, state: "member", initialMembers: [1], featureLevel: 1 });
+  await expect(register.load()).rejects.toMatchObject({ code: "VERSION_TOO_NEW" });
 });
 
 test("a node that a new cluster would refuse leaves the datastore empty", async () => {

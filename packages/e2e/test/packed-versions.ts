@@ -1,72 +1,29 @@
-/**
- * Installs the packed npm packages several times, and turns some copies into later versions by editing their bundles. So
- * a test can run this version beside its successors, which do not exist yet.
- */
+/** Installs the packed npm packages of this version, and those of version 1.0.0, which it builds from the history. */
 import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
+import { homedir } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
-import { featureLevelMax } from "@quipu/state";
 import type * as Sdk from "quipudb-client";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
+const cache = path.join(process.env["XDG_CACHE_HOME"] || path.join(homedir(), ".cache"), "quipu/packed");
 const execute = promisify(execFile);
 
-export const nextLevel: number = featureLevelMax + 1;
-/** At {@link nextLevel}, an addition to this key counts twice. */
-export const changedKey = "!changed";
-
-type Edit = readonly [pattern: RegExp, replacement: string];
-
-const versionEdit = (version: string): Edit => [/^(const version = )"\d+\.\d+\.\d+";$/m, `$1"${version}";`];
-const levelEdit = (name: string, level: number): Edit => [new RegExp(`^(const ${name} = )\\d+;$`, "m"), `$1${level};`];
-
-const nextEdits: readonly Edit[] = [
-  versionEdit("98.0.0"),
-  levelEdit("featureLevelMax", nextLevel),
-  // A command gets another meaning.
-  [
-    /^function applyRun\(state, database, (\w+), start, end, delta, .*\{$/m,
-    `$&\n  if (state.featureLevel >= ${nextLevel} && $1[start] === ${changedKey.charCodeAt(0)}) delta *= 2;`,
-  ],
-  // The stored state gets another format, with one more field.
-  [
-    /^ {2}(\w+)\.u8\(storeFormat\);(?=\n.*position)/m,
-    `  $1.u8(storeFormat + Number(meta.featureLevel >= ${nextLevel}));\n  if (meta.featureLevel >= ${nextLevel}) $1.u32(0xfeed);`,
-  ],
-  [
-    /^function loadMeta\(meta, (\w+)\) \{\n {2}const (\w+) = \1\.u8\(\);$/m,
-    `function loadMeta(meta, $1) {\n  let $2 = $1.u8();\n  if ($2 === storeFormat + 1 && $1.u32() === 0xfeed) $2 = storeFormat;`,
-  ],
-];
-
-/** The version after the next one no longer supports the current level. */
-const farEdits: readonly Edit[] = [
-  ...nextEdits.slice(1),
-  versionEdit("99.0.0"),
-  levelEdit("featureLevelMin", nextLevel),
-];
+export const oldVersion = "1.0.0";
+const oldCommit = "793bd9beb1a59cc727d7ae66a38c5218b3697119";
 
 /** For each version, the directory of an application that has it in its `node_modules`. */
-export type PackedVersions = Readonly<Record<"current" | "next" | "far", string>>;
+export type PackedVersions = Readonly<Record<"old" | "new", string>>;
 
-export async function packVersions(directory: string): Promise<PackedVersions> {
-  const release = path.join(directory, "release");
-  await execute(process.execPath, ["--import", "tsx", "scripts/packages.ts", release], { cwd: repository });
-  const current = path.join(directory, "current");
-  for (const tarball of readdirSync(release).filter((name) => /^quipudb.*\.tgz$/.test(name))) {
-    const target = path.join(current, "node_modules", tarball.replace(/-\d.*/, ""));
-    mkdirSync(target, { recursive: true });
-    await execute("tar", ["xzf", path.join(release, tarball), "--strip-components=1", "-C", target]);
-  }
-  const derive = (name: string, edits: readonly Edit[]): string => {
-    const application = path.join(directory, name);
-    cpSync(current, application, { recursive: true });
-    edit(path.join(application, "node_modules/quipudb/bundle"), edits);
-    return application;
+export async function installVersions(directory: string): Promise<PackedVersions> {
+  const packed = path.join(directory, "packed");
+  await pack(repository, packed);
+  return {
+    old: await install(await packedAt(oldCommit), path.join(directory, "old")),
+    new: await install(packed, path.join(directory, "new")),
   };
-  return { current, next: derive("next", nextEdits), far: derive("far", farEdits) };
 }
 
 /** Returns the path of the `quipu` command of an application. */
@@ -79,17 +36,34 @@ export function sdkOf(application: string): typeof Sdk {
   return createRequire(path.join(application, "index.js"))("quipudb-client") as typeof Sdk;
 }
 
-/** Throws unless each pattern occurs in exactly one file. */
-function edit(bundle: string, edits: readonly Edit[]): void {
-  const files = readdirSync(bundle).filter((name) => name.endsWith(".js"));
-  const texts = new Map(files.map((name) => [path.join(bundle, name), readFileSync(path.join(bundle, name), "utf8")]));
-  for (const [pattern, replacement] of edits) {
-    const found = [...texts].filter(([, text]) => pattern.test(text));
-    const [[file, text] = []] = found;
-    if (file === undefined || text === undefined || found.length > 1)
-      throw new Error(`${found.length} files of the bundle match ${pattern}; adapt the pattern to the code`);
-    const edited = text.replace(pattern, replacement);
-    texts.set(file, edited);
-    writeFileSync(file, edited);
+async function pack(checkout: string, target: string): Promise<void> {
+  await execute(process.execPath, ["--import", "tsx", "scripts/packages.ts", target], { cwd: checkout });
+}
+
+/** Resolves to the directory with a commit's packages. The first call builds them, which takes minutes and a full clone. */
+async function packedAt(commit: string): Promise<string> {
+  const cached = path.join(cache, commit);
+  if (existsSync(cached)) return cached;
+  mkdirSync(cache, { recursive: true });
+  // Beside the result, which can then appear in one step.
+  const checkout = mkdtempSync(`${cached}-`);
+  try {
+    await execute("git", ["archive", "--output", path.join(checkout, "source.tar"), commit], { cwd: repository });
+    await execute("tar", ["xf", "source.tar"], { cwd: checkout });
+    await execute("npm", ["ci", "--no-audit", "--no-fund"], { cwd: checkout });
+    await pack(checkout, path.join(checkout, "packed"));
+    if (!existsSync(cached)) renameSync(path.join(checkout, "packed"), cached);
+  } finally {
+    rmSync(checkout, { recursive: true, force: true });
   }
+  return cached;
+}
+
+async function install(packed: string, application: string): Promise<string> {
+  for (const tarball of readdirSync(packed).filter((name) => name.endsWith(".tgz"))) {
+    const target = path.join(application, "node_modules", tarball.replace(/-\d.*/, ""));
+    mkdirSync(target, { recursive: true });
+    await execute("tar", ["xzf", path.join(packed, tarball), "--strip-components=1", "-C", target]);
+  }
+  return application;
 }

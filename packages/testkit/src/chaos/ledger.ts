@@ -1,10 +1,10 @@
 /**
- * The load of an endurance run: a mix of SDK calls at a fixed rate, and a ledger of what they have changed. The clients
- * retry without a timeout, so every call has a known outcome and the ledger must match exactly.
+ * The load of an endurance run or an upgrade: a mix of SDK calls at a fixed rate, and a ledger of what they have changed.
+ * The clients retry without a timeout, so every call has a known outcome and the ledger must match exactly.
  */
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
-import { type Client, connect, QuipuError } from "quipudb-client";
+import { type Client, connect, type QuipuError } from "quipudb-client";
 import { delay } from "../delay.ts";
 import type { WriteGaps } from "../write-gaps.ts";
 import type { Load } from "./chaos.ts";
@@ -22,10 +22,14 @@ const passingCodes: readonly string[] = ["ABORTED", "OVERLOADED", "NOQUORUM"];
 
 type Call = (client: Client) => Promise<unknown>;
 
-export interface Pace {
+export interface LedgerOptions {
   readonly callsPerSecond: number;
   /** The duration of the run. */
   readonly seconds: number;
+  /** For an upgrade: the `connect` of each version's SDK. Plans then wait for {@link Ledger.startPlans}. */
+  readonly sdks?: Readonly<Record<"old" | "new", typeof connect>>;
+  /** A hold has up to this many counters, which may be on different shards. The default is 1. */
+  readonly heldCountersMax?: number;
 }
 
 export class Ledger implements Load {
@@ -37,13 +41,14 @@ export class Ledger implements Load {
   readonly #nodes: readonly LocalNode[];
   readonly #random: SeededRandom;
   readonly #gaps: WriteGaps;
-  readonly #callsPerSecond: number;
+  readonly #options: LedgerOptions;
   readonly #plans: PlanLedger;
   readonly #clients: Client[] = [];
   readonly #values = new Map<string, bigint>();
   readonly #inFlight = new Set<Promise<void>>();
   #pacing: Promise<void> | undefined;
   #isStopping = false;
+  #hasPlans = false;
   #ids = 0;
 
   /** Each call, as often as its share. */
@@ -51,9 +56,9 @@ export class Ledger implements Load {
     [
       [4, (client) => this.#add(client)],
       [3, (client) => this.#read(client)],
-      [4, (client) => this.#plans.decideLocally(client)],
-      [2, (client) => this.#plans.decide(client)],
-      [1, (client) => this.#plans.stream(client)],
+      [4, (client) => this.#usePlans("decideLocally", client)],
+      [2, (client) => this.#usePlans("decide", client)],
+      [1, (client) => this.#usePlans("stream", client)],
       [2, (client) => this.#sell(client)],
       [2, (client) => this.#transfer(client)],
       [2, (client) => this.#addTwice(client)],
@@ -64,12 +69,12 @@ export class Ledger implements Load {
     ] satisfies readonly [number, Call][]
   ).flatMap(([share, call]) => Array.from({ length: share }, () => call));
 
-  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, { callsPerSecond, seconds }: Pace) {
+  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, options: LedgerOptions) {
     this.#nodes = nodes;
     this.#random = new SeededRandom(seed);
     this.#gaps = gaps;
-    this.#callsPerSecond = callsPerSecond;
-    this.#plans = new PlanLedger(this.#random, seconds, () => this.requests++);
+    this.#options = options;
+    this.#plans = new PlanLedger(this.#random, options.seconds, () => this.requests++);
   }
 
   get admissions(): Admissions {
@@ -78,11 +83,18 @@ export class Ledger implements Load {
 
   async start(): Promise<void> {
     const urls = this.#nodes.map(({ server }) => server.url);
-    for (let count = 0; count < 2; count++) this.#clients.push(await connect(urls, { requestTimeoutMs: 0 }));
+    const { sdks } = this.#options;
+    for (const sdk of [sdks?.new ?? connect, sdks?.old ?? connect])
+      this.#clients.push(await sdk(urls, { requestTimeoutMs: 0 }));
     await this.#anyClient().setRule("stock:", { min: 0 });
     await this.#anyClient().setRule("", { retention: `${patienceMs}ms` });
-    await this.#plans.start(this.#anyClient());
+    if (sdks === undefined) await this.startPlans();
     this.#pacing = this.#pace();
+  }
+
+  async startPlans(): Promise<void> {
+    await this.#plans.start(this.#clients[0] as Client);
+    this.#hasPlans = true;
   }
 
   async stop(): Promise<void> {
@@ -99,9 +111,9 @@ export class Ledger implements Load {
   }
 
   /** Compares every counter and invoice, read through every node, with the ledger. Returns the first differences. */
-  async compare(): Promise<readonly string[]> {
+  async compare(nodes: readonly Pick<LocalNode, "name" | "server">[] = this.#nodes): Promise<readonly string[]> {
     const wrong: string[] = [];
-    for (const { name, server } of this.#nodes) {
+    for (const { name, server } of nodes) {
       const client = await connect(server.url, { discover: false, followLeaders: false });
       const check = async ([key, expected]: readonly [string, bigint]): Promise<void> => {
         const found = await client.counter(key).get();
@@ -118,7 +130,7 @@ export class Ledger implements Load {
   async #pace(): Promise<void> {
     const startMs = performance.now();
     for (let calls = 0; !this.#isStopping; await delay(paceMs)) {
-      const due = ((performance.now() - startMs) * this.#callsPerSecond) / 1000;
+      const due = ((performance.now() - startMs) * this.#options.callsPerSecond) / 1000;
       for (; calls < due && this.#inFlight.size < callsInFlightMax; calls++) {
         const call = this.#mix[this.#random.below(this.#mix.length)] as Call;
         const running: Promise<void> = call(this.#anyClient())
@@ -131,6 +143,11 @@ export class Ledger implements Load {
 
   #failed(error: unknown): void {
     if (!isPassing(error) && !this.#isStopping) this.problems.push(`a call failed: ${String(error)}`);
+  }
+
+  async #usePlans(call: "decide" | "decideLocally" | "stream", client: Client): Promise<void> {
+    // The SDK of version 1.0 has no plans.
+    if (this.#hasPlans && "plans" in client) await this.#plans[call](client);
   }
 
   async #add(client: Client): Promise<void> {
@@ -154,7 +171,7 @@ export class Ledger implements Load {
       this.#book(key, amount);
       if (value < 0n) this.problems.push(`${key} is ${value}, below its bound`);
     } catch (error) {
-      if (!(error instanceof QuipuError && error.code === "OUT_OF_BOUNDS")) throw error;
+      if (!(isQuipuError(error) && error.code === "OUT_OF_BOUNDS")) throw error;
       this.requests++;
     }
   }
@@ -175,10 +192,13 @@ export class Ledger implements Load {
   }
 
   async #hold(client: Client): Promise<void> {
-    const [key, used] = [this.#anyKey("credit"), BigInt(-this.#random.below(10))];
-    const hold = await this.#reply(client.hold({ [key]: -10 }, { forMs: patienceMs }));
-    await this.#insist(() => (used === 0n ? hold.release() : hold.settle({ [key]: used })));
-    this.#book(key, used);
+    const length = 1 + this.#random.below(this.#options.heldCountersMax ?? 1);
+    const keys = [...new Set(Array.from({ length }, () => this.#anyKey("credit")))];
+    const each = (amount: bigint): Record<string, bigint> => Object.fromEntries(keys.map((key) => [key, amount]));
+    const used = BigInt(-this.#random.below(10));
+    const hold = await this.#reply(client.hold(each(-10n), { forMs: patienceMs }));
+    await this.#insist(() => (used === 0n ? hold.release() : hold.settle(each(used))));
+    for (const key of keys) this.#book(key, used);
   }
 
   async #runScript(client: Client): Promise<void> {
@@ -223,6 +243,11 @@ export class Ledger implements Load {
   }
 }
 
+/** Each version of the SDK has its own class. */
+function isQuipuError(error: unknown): error is QuipuError {
+  return error instanceof Error && "code" in error && "outcome" in error;
+}
+
 function isPassing(error: unknown): boolean {
-  return error instanceof QuipuError && error.outcome === "definite" && passingCodes.includes(error.code);
+  return isQuipuError(error) && error.outcome === "definite" && passingCodes.includes(error.code);
 }
