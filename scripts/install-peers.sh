@@ -4,12 +4,15 @@
 # FastAPI and Uvicorn, for the middleware; nginx, for forward-auth; and the tools that build and check the Python package.
 # If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck, Ruff, Caddy and Traefik, into the user's cache.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs, and wrk, for benchmarks.
+# With --conda or --debian, only what comes from there, so that both can run at once.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
 
+wants_conda() { [ "${1:-}" != --debian ] && command -v micromamba >/dev/null; }
+
 # Only its modules, for Debian's Python. Delete the directory to get a newer version.
 newest_redis_py="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/redis-py"
-if [ ! -e "$newest_redis_py/redis" ] && command -v micromamba >/dev/null; then
+if [ ! -e "$newest_redis_py/redis" ] && wants_conda "$@"; then
   rm -rf "$newest_redis_py"
   timeout 120 micromamba create -y -q -p "$newest_redis_py" --override-channels -c conda-forge --no-deps redis-py async-timeout ||
     echo "the newest redis-py could not be installed, so the Python package is tested only with Debian's" >&2
@@ -18,7 +21,7 @@ fi
 # Debian lacks Helm, actionlint, Ruff, Traefik and a recent Caddy. The version of Helm is fixed, because it packs the chart of a release.
 tools="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/tools"
 versions=(kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0 ruff=0.16.9 caddy=2.11.2 traefik=3.7.1)
-if [ "$(cat "$tools/versions" 2>/dev/null)" != "${versions[*]}" ] && command -v micromamba >/dev/null; then
+if [ "$(cat "$tools/versions" 2>/dev/null)" != "${versions[*]}" ] && wants_conda "$@"; then
   rm -rf "$tools"
   if timeout 120 micromamba create -y -q -p "$tools" --override-channels -c conda-forge "${versions[@]}"; then
     echo "${versions[*]}" >"$tools/versions"
@@ -26,6 +29,7 @@ if [ "$(cat "$tools/versions" 2>/dev/null)" != "${versions[*]}" ] && command -v 
     echo "${versions[*]} could not be installed; npm run check and the tests of the proxies, the chart, the workflows and the release need them" >&2
   fi
 fi
+if [ "${1:-}" = --conda ]; then exit 0; fi
 
 declare -A program_of=(
   [redis-tools]=/usr/bin/redis-benchmark

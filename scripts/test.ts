@@ -5,7 +5,8 @@
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
  *   Slow tests and simulations run on the current long-term release of Node.js, on which simulations are faster.
- *   Real processes run on the installed version, which in CI is the oldest supported one.
+ *   Real processes run on the version of the container image, except for a few on the installed one, which in CI is
+ *   the oldest supported.
  * - `npm run test:all` runs every test at full effort, on the long-term release.
  *
  * `TEST_NODE=24` runs all tests of any of the three on that version.
@@ -18,8 +19,8 @@ import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism, constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
-import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
-import { deepFiles, isCore, testFiles } from "./test/plan.ts";
+import { imageNode, longTermNode, nodeDirectory } from "./test/node-versions.ts";
+import { deepFiles, isCore, onInstalledNode, testFiles } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
@@ -83,12 +84,13 @@ function inOneLine(error: string): string {
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
-async function runTests({ args, isInBackground, effort, searchPath }: Run, reportFile: string): Promise<Totals> {
+async function runTests(options: Run, reportFile: string, isFirst: boolean): Promise<Totals> {
+  const { args, isInBackground, effort, searchPath } = options;
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
   // The default leaves one core to others: on two cores everything would run one after another.
   const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
   // On a terminal, two runs would draw their progress over each other.
-  const stdout = isInBackground ? "pipe" : "inherit";
+  const stdout = isFirst ? "inherit" : "pipe";
   const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
     cwd: root,
     env: { ...process.env, ...(effort && { TEST_EFFORT: effort }), ...(searchPath && { PATH: searchPath }) },
@@ -121,11 +123,12 @@ function searchPathFor(major: number): string {
   return [nodeDirectory(root, major), process.env["PATH"]].join(path.delimiter);
 }
 
-/** Returns a `PATH` with the long-term release. Undefined if `TEST_NODE` has chosen a version, or it can't be installed. */
-function longTermPath(): string | undefined {
+/** Like `searchPathFor`, but undefined if `TEST_NODE` has chosen a version or, outside CI, if this one can't be installed. */
+function preferredPath(major: number): string | undefined {
   try {
-    return process.env["TEST_NODE"] ? undefined : searchPathFor(longTermNode);
+    return process.env["TEST_NODE"] ? undefined : searchPathFor(major);
   } catch (error) {
+    if (process.env["CI"]) throw error;
     console.log(`${(error as Error).message} The tests run on Node.js ${process.versions.node} instead.`);
     return undefined;
   }
@@ -144,15 +147,20 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
     return [[{ args: ["--project=processes"] }, { args: others, isInBackground: true }]];
   }
   if (depth === "--quick") return [[{ args: quick }]];
-  const files = deepFiles(root).filter(isCore);
+  const coreFiles = deepFiles(root).filter(isCore);
+  const early = coreFiles.filter((file) => onInstalledNode.test(file));
+  const files = coreFiles.filter((file) => !early.includes(file));
   const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
-  const searchPath = longTermPath();
+  const searchPath = preferredPath(longTermNode);
   // Slow tests wait a fifth of their time, which a further worker uses.
   const workers = `--maxWorkers=${availableParallelism() + 1}`;
   return [
-    [{ args: ["--project=slow", workers, ...otherSlowFiles], effort: "0.1", searchPath }],
     [
-      { args: ["--project=processes", ...files] },
+      { args: ["--project=slow", workers, ...otherSlowFiles], effort: "0.1", searchPath },
+      { args: ["--project=processes", "--maxWorkers=1", ...early] },
+    ],
+    [
+      { args: ["--project=processes", ...files], searchPath: preferredPath(imageNode(root)) },
       { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true, searchPath },
     ],
   ];
@@ -172,7 +180,7 @@ async function main(depth: string, args: readonly string[], directory: string): 
   const runs: Totals[] = [];
   for (const step of chooseRuns(depth, args)) {
     const reportFile = (at: number): string => path.join(directory, `report-${runs.length + at}.json`);
-    runs.push(...(await Promise.all(step.map((run, at) => runTests(run, reportFile(at))))));
+    runs.push(...(await Promise.all(step.map((run, at) => runTests(run, reportFile(at), at === 0)))));
   }
   const times = readTimes(timesFile);
   const problems = isBudgeted ? overBudget(times) : [];

@@ -24,6 +24,9 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
+        with:
+          # Tests build earlier versions from the history.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/run
 

@@ -13,7 +13,7 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
-  # CI leaves out the tests of upgrades, secrets, the packages and the operators' pages.
+  # CI leaves out the tests of upgrades, secrets, the browser, the simulator's failpoints and the operators' pages.
   all-tests:
     runs-on: ubuntu-latest
     timeout-minutes: 120
@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade test builds version 1.0.0 from the history.
+          # Tests build earlier versions from the history.
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: scripts/install-peers.sh --all

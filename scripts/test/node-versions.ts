@@ -1,10 +1,17 @@
 /** Installs another version of Node.js for a test run, from conda-forge, into a cache inside node_modules. */
 import { spawnSync } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 
 /** The major version of the current long-term release. `npm run test:all` runs on it. Raise it each October. */
 export const longTermNode = 26;
+
+/** Returns the major version of Node.js in the container image. */
+export function imageNode(root: string): number {
+  const major = /^ARG NODE_IMAGE=\S*node:(\d+)/m.exec(readFileSync(path.join(root, "deploy/Dockerfile"), "utf8"))?.[1];
+  if (major === undefined) throw new Error("deploy/Dockerfile has no line like ARG NODE_IMAGE=node:24");
+  return Number(major);
+}
 
 /**
  * Returns the directory of the program `node` with this major version. Installs it with micromamba if it is not there

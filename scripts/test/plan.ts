@@ -9,15 +9,18 @@ import { importsOf } from "../tidy-layers.ts";
 /** The files that CI runs at full effort. Keep `.ci/run` within 20 minutes. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
-  /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|libraries|page|python|release-data|systemd)\.deep/,
+  /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|python|release-data|systemd)\.deep/,
   /server\/test\/redis-scripts\.deep/,
+  // Installing with npm and pip, from git and from the files of a release.
+  /e2e\/test\/install\.deep/,
   // Plans: against the model, from the guide, and while leaders and workers are killed.
-  /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep|examples\/test\/plans-demo\.deep/,
-  // The SDK for fetch: in workerd while a node is killed, in a browser, and from its guide.
-  /e2e\/test\/fetch-runtimes\.deep/,
-  // The generated commands, the simulator, and the failpoints that prove that it finds bugs.
-  /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism|scale|cluster-failpoints-\d+)\.deep/,
+  /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep/,
+  // The generated commands and the simulator.
+  /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism)\.deep/,
 ];
+
+/** The real processes of the core that run on the installed Node.js, instead of on that of the container image. */
+export const onInstalledNode: RegExp = /e2e\/test\/(?:cli|exactly-once|install)\.deep/;
 
 /**
  * Lists the files that the deep tier has to run, as sorted paths from `root`: every `*.deep.test.ts`, and every other

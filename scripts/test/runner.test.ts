@@ -9,7 +9,8 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { endLeftovers, killUsersOf, openHandles } from "./leftovers.ts";
-import { core, deepFiles } from "./plan.ts";
+import { imageNode } from "./node-versions.ts";
+import { core, deepFiles, isCore, onInstalledNode } from "./plan.ts";
 import { budget, type FileTime, overBudget, processorSeconds } from "./times.ts";
 
 describe("the deep tests", () => {
@@ -17,6 +18,11 @@ describe("the deep tests", () => {
 
   test("each pattern of the core matches a file", () => {
     for (const pattern of core) expect(files).toContainEqual(expect.stringMatching(pattern));
+  });
+
+  test("some of the core runs on the installed Node.js, and the image names another one", () => {
+    expect(files.filter(isCore)).toContainEqual(expect.stringMatching(onInstalledNode));
+    expect(imageNode(path.resolve(import.meta.dirname, "../.."))).toBeGreaterThan(20);
   });
 
   test("a quick or slow file takes part if it or one of its helpers scales its effort", () => {
