@@ -48,7 +48,7 @@ const sharedClient: Plugin = {
 const { metafile } = await build({
   entryPoints: {
     main: path.join(server, "../cli/dist/main.js"),
-    library: path.join(import.meta.dirname, "packages/library.ts"),
+    library: path.join(import.meta.dirname, "packages-entry.ts"),
     "store-worker": path.join(server, "../platform/dist/ports/store-worker.js"),
     healthcheck: path.join(server, "dist/healthcheck.js"),
   },

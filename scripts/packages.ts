@@ -49,7 +49,7 @@ function makeServer(client: string): string {
     cpSync(path.join(root, part), path.join(directory, part), { recursive: true });
   copyReadme(path.join(root, "README.md"), directory);
   renameSync(path.join(directory, "bundle/THIRD-PARTY-LICENSES"), path.join(directory, "THIRD-PARTY-LICENSES"));
-  // `open()` falls back on this copy (packages/library.ts). Users of a git URL pack the SDK from it.
+  // `open()` falls back on this copy (packages/chosen-sdk.ts). Users of a git URL pack the SDK from it.
   cpSync(client, path.join(directory, "client"), { recursive: true });
   const types = copyDeclarations("server/dist/mod.d.ts", path.join(directory, "types"));
   write(directory, "package.json", {

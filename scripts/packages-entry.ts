@@ -1,7 +1,7 @@
 /** The entry of the package `quipudb`: its exports, with an `open()` that first loads the SDK. */
 import type { Client } from "quipudb-client";
 import { open as openNode, type OpenOptions } from "quipudb";
-import { loadSdk } from "./chosen-sdk.ts";
+import { loadSdk } from "./packages/chosen-sdk.ts";
 
 export * from "quipudb";
 
