@@ -126,6 +126,6 @@ export {
 } from "./lineage.ts";
 export { version } from "./version.ts";
 export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";
-export { isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";
+export { fromEarlyBuild, isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";
 export { Beats } from "./beat.ts";
 export { Turn, TurnTask } from "./turn.ts";

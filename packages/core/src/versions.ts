@@ -33,6 +33,15 @@ export function versionError(what: string, found: number, supported: VersionRang
   );
 }
 
+/** Returns the error for data of a build before 1.0.0, such as "the backup ID". No release reads it. */
+export function fromEarlyBuild(what: string): QuipuError {
+  const next = "To move it, run this in a clone of the repository: npm run migrate -- OLD NEW";
+  return new QuipuError(
+    "VERSION_TOO_NEW",
+    `${what} is from a build before Quipu 1.0.0, and was left as it is. ${next}`,
+  );
+}
+
 /** True for the errors of {@link requireSupported}. The data is intact, so nothing may repair or replace it. */
 export function isVersionError(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "VERSION_TOO_OLD" || error.code === "VERSION_TOO_NEW");

@@ -1,5 +1,5 @@
 /** Creates or checks Quipu's schema, and says what is known about the server's replication. */
-import { QuipuError, requireSupported } from "@quipu/core";
+import { fromEarlyBuild, QuipuError, requireSupported } from "@quipu/core";
 import type { FromServer, PostgresqlClient } from "./client.ts";
 import type { Replication } from "./options.ts";
 import { creationOf, formatVersion, tableNames, type Tables } from "./tables.ts";
@@ -15,6 +15,9 @@ const providers: readonly (readonly [role: string, name: string])[] = [
   ["azure_pg_admin", "Azure"],
   ["neon_superuser", "Neon"],
 ];
+
+/** The tables of the builds before 1.0.0. */
+const earlyTableNames: readonly string[] = ["batches", "blobs", "format", "logs", "registers"];
 
 interface SchemaRow extends FromServer {
   readonly has_schema: boolean;
@@ -80,6 +83,8 @@ async function readSchema(client: PostgresqlClient, { schema }: Tables): Promise
 async function checkSchema(client: PostgresqlClient, { schema, format }: Tables, found: SchemaRow): Promise<void> {
   const where = `postgresql ${client.where}: the schema ${schema}`;
   if (!found.is_ours) {
+    if (earlyTableNames.every((name) => found.tables.includes(name)) && !found.tables.includes("fingerprint"))
+      throw fromEarlyBuild(where);
     const what = `has tables that Quipu did not create (${found.tables.slice(0, 5).join(", ")})`;
     throw new QuipuError("INVALID_CONFIGURATION", `${where} ${what}: choose an empty schema, or another database`);
   }

@@ -11,7 +11,7 @@
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
-import { dateMsMax, hasCode, invalidConfiguration, QuipuError } from "@quipu/core";
+import { dateMsMax, fromEarlyBuild, hasCode, invalidConfiguration, isVersionError, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupLocation, parseTime, randomBytes, timeText } from "../common/context.ts";
@@ -78,6 +78,8 @@ const manifestSchema: z.ZodType<BackupManifest> = z.object({
   parts: z.array(z.object({ name: z.string(), bytes: count })),
 });
 
+const earlyManifestSchema = z.object({ version: z.string().startsWith("0.") });
+
 export interface ListedBackup extends BackupManifest {
   readonly id: string;
 }
@@ -117,7 +119,7 @@ export function timeOf(id: string): number {
  * that the backup was removed meanwhile, and INVALID_CONFIGURATION that it has another key or none.
  */
 export function isUnreadable(error: unknown): error is QuipuError {
-  return hasCode(error, "BACKUP_CORRUPT", "VERSION_TOO_OLD", "INVALID_CONFIGURATION", "NOT_FOUND");
+  return isVersionError(error) || hasCode(error, "BACKUP_CORRUPT", "INVALID_CONFIGURATION", "NOT_FOUND");
 }
 
 export class BackupFiles {
@@ -177,16 +179,17 @@ export class BackupFiles {
   }
 
   /**
-   * Reads the manifest of a backup. Rejects with NOT_FOUND, BACKUP_CORRUPT, or INVALID_CONFIGURATION if a key is
-   * missing.
+   * Reads the manifest of a backup. Rejects with NOT_FOUND, BACKUP_CORRUPT, an error of versions, or
+   * INVALID_CONFIGURATION if a key is missing.
    */
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
     const bytes = idPattern.test(id) ? await this.#location.blobs.get(name) : undefined;
     if (bytes === undefined)
       throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all backups`);
-    const chunks = [...chunksOfPart(name, bytes, this.#location.key)];
-    const manifest = manifestSchema.safeParse(jsonOf(chunks));
+    const json = jsonOf([...chunksOfPart(name, bytes, this.#location.key)]);
+    if (earlyManifestSchema.safeParse(json).success) throw fromEarlyBuild(name);
+    const manifest = manifestSchema.safeParse(json);
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anyone with write access to the store can forge a manifest.
     const foreign = manifest.data.parts.find(
@@ -239,9 +242,9 @@ export class BackupFiles {
 
   /** False if all these backups have another key. That looks like a damaged manifest, but their parts do not open either. */
   async #mayHaveOurKey(unreadable: Catalog["unreadable"]): Promise<boolean> {
-    for (const [id, { code }] of unreadable) {
+    for (const [id, error] of unreadable) {
       const [part] = await this.#location.blobs.list(`parts/${id}/`);
-      if (code === "VERSION_TOO_OLD" || part === undefined || (await this.#opens(part))) return true;
+      if (isVersionError(error) || part === undefined || (await this.#opens(part))) return true;
     }
     return false;
   }

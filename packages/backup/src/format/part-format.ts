@@ -5,8 +5,8 @@
  * detected.
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
-import { brotliDecompress, brotliDecompressSync, type BrotliOptions } from "node:zlib";
-import { invalidConfiguration, QuipuError } from "@quipu/core";
+import { brotliDecompress, brotliDecompressSync, type BrotliOptions, inflateRawSync } from "node:zlib";
+import { fromEarlyBuild, invalidConfiguration, QuipuError } from "@quipu/core";
 import { type BackupKey, type BackupLocation, type OnRead, randomBytes } from "../common/context.ts";
 
 const magic = Buffer.from("quipubak");
@@ -220,7 +220,17 @@ function decompressed(name: string, chunk: Compressed): Uint8Array {
   try {
     return chunk.body.length === chunk.length ? chunk.body : brotliDecompressSync(chunk.body, optionsFor(chunk));
   } catch {
+    if (isDeflated(chunk)) throw fromEarlyBuild(name);
     throw damaged(name, "its checksum matches, but it cannot be decompressed");
+  }
+}
+
+/** The first builds that made backups compressed them with deflate. */
+function isDeflated(chunk: Compressed): boolean {
+  try {
+    return inflateRawSync(chunk.body, optionsFor(chunk)).length === chunk.length;
+  } catch {
+    return false;
   }
 }
 

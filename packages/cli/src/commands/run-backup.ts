@@ -150,9 +150,11 @@ function summaryOf({ id, createdAt, description: { cluster, ancestors, shards },
 }
 
 /** Summarizes a backup that is damaged or encrypted with another key. Only its id is known. */
-function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): Summary {
+function summaryOfUnreadable([id, { code, message }]: readonly [string, QuipuError]): Summary {
   const createdAt = new Date(timeOf(id) || 0).toISOString();
-  return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem: message };
+  // The table would cut the middle out of the whole message.
+  const problem = code === "VERSION_TOO_NEW" ? "from a build before Quipu 1.0.0: npm run migrate -- OLD NEW" : message;
+  return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem };
 }
 
 interface RemoveOptions extends Omit<LocationOptions, "output">, ClusterSelector {

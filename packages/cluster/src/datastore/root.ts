@@ -3,7 +3,7 @@
  * founds the cluster, which no node does unasked. It is written before anything else, so data without a root is damage.
  * import.ts writes the root of a cluster that begins with data.
  */
-import { clusterText, type Frozen, QuipuError, requireSupported } from "@quipu/core";
+import { clusterText, fromEarlyBuild, type Frozen, QuipuError, requireSupported } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import { z } from "zod";
 import { SharedRegister } from "../metadata/shared-register.ts";
@@ -123,6 +123,8 @@ export async function findRoot(service: ExternalService): Promise<Root | undefin
   const isUsed = (await service.listLogs()).length > 0 || (await service.blobs.list("")).length > 0;
   const found = await rootRegister(service).get();
   if (found !== undefined || !isUsed) return found;
+  // Builds before 1.0.0 had this register instead of a root.
+  if ((await service.registers.get("owner")) !== undefined) throw fromEarlyBuild(service.description);
   const what = `${service.description} contains Quipu logs or checkpoints, but no "cluster" register: was it deleted?`;
   throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty location for a new cluster`);
 }

@@ -26,7 +26,8 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { AdvisedError, hasCode, QuipuError } from "@quipu/core";
+import { crc32 } from "node:zlib";
+import { AdvisedError, fromEarlyBuild, hasCode, QuipuError } from "@quipu/core";
 import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
 import { SpareFile, spareName } from "../ports/spare-file.ts";
@@ -59,7 +60,7 @@ export interface DataDirectory {
 
 /**
  * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process
- * that uses it. With `restoresAgain`, the remains of an interrupted restore are accepted, and the caller must remove
+ * that uses it, and with VERSION_TOO_NEW. With `restoresAgain`, the remains of an interrupted restore are accepted, and the caller must remove
  * them. `memoryBytes` is the memory of the node, which sizes the buffers of the store.
  */
 export async function takeDataDirectory(
@@ -67,6 +68,7 @@ export async function takeDataDirectory(
   { restoresAgain = false, memoryBytes }: { readonly restoresAgain?: boolean; readonly memoryBytes?: number } = {},
 ): Promise<DataDirectory> {
   const absolute = path.resolve(directory);
+  refuseEarlyBuild(absolute);
   try {
     makeDirectories(absolute);
   } catch (error) {
@@ -78,7 +80,7 @@ export async function takeDataDirectory(
   }
   const spare = new SpareFile(absolute);
   // Some file systems need a free block even for a new name.
-  const guard = await spare.withRoom(holderFile, () => lockDataDirectory(absolute));
+  const guard = await spare.withRoom(holderFile, () => lock(absolute));
   let holder: string;
   try {
     narrowPermissions(absolute);
@@ -156,6 +158,29 @@ export function withAdvice(error: unknown): unknown {
 
 /** Takes only the lock, which changes only `guard/`. Rejects like {@link takeDataDirectory}. */
 export async function lockDataDirectory(directory: string): Promise<DirectoryLock> {
+  refuseEarlyBuild(directory);
+  return await lock(directory);
+}
+
+/**
+ * True if a build before 1.0.0 has written the directory: its metadata file is "QMD1", a CRC-32, and what that covers. The
+ * checksum keeps a damaged file of a release from passing for one.
+ */
+export function isOfEarlyBuild(directory: string): boolean {
+  try {
+    const bytes = readFileSync(path.join(directory, "metadata", "metadata"));
+    return bytes.toString("latin1", 0, 4) === "QMD1" && bytes.readUInt32LE(4) === crc32(bytes.subarray(8));
+  } catch {
+    // Whoever opens the file next reports the problem.
+    return false;
+  }
+}
+
+function refuseEarlyBuild(directory: string): void {
+  if (isOfEarlyBuild(directory)) throw fromEarlyBuild(`the data directory ${directory}`);
+}
+
+async function lock(directory: string): Promise<DirectoryLock> {
   try {
     return await lockDirectory(directory);
   } catch (error) {
