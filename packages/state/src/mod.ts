@@ -240,6 +240,7 @@ export { compareFirst, joinListedHolds } from "./holds/listed-holds.ts";
 export { isValidEntry } from "./dump/check-entry.ts";
 export { ruleHistoryCodec } from "@quipu/tables/rules/rule-history";
 export {
+  exportedMark,
   type SharedEntry,
   sharedEntryCodec,
   type SlotEntry,
@@ -247,6 +248,7 @@ export {
   type SlotEntryOf,
   slotOfEntry,
 } from "./dump/entries.ts";
+export { exportedContent, exportedHolds, isInOneSlot } from "./export/exported-holds.ts";
 export { ClusterExport } from "./export/cluster-export.ts";
 export type { ExportedEntry, ShardExport } from "./export/shard-export.ts";
 export { importedEntriesMax } from "./operations/imports.ts";

@@ -1,0 +1,118 @@
+/**
+ * `npm run migrate -- OLD NEW`: moves the data of a build before 1.0.0 into a new data directory (docs/operate/upgrades.md).
+ * The old build reads a copy of its data, that becomes a complete export, and today's server imports it.
+ */
+import { existsSync, realpathSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { parseArgs } from "node:util";
+import { invalidConfiguration } from "@quipu/core";
+import { loadBuild } from "./migrate/builds.ts";
+import { importInto, restoreOld } from "./migrate/commands.ts";
+import { NewDirectory } from "./migrate/new-directory.ts";
+import { commitOfBackups, commitOfDirectory, copyStopped, isDataDirectory } from "./migrate/old-data.ts";
+import { writeExport } from "./migrate/write-export.ts";
+
+const usage = `Usage: npm run migrate -- OLD NEW [options]
+
+Moves the data of commit 5c64e61b, 26efaf5e or f026acd into the new data directory NEW. OLD is
+the data directory of a stopped server, or a backup location. It is only read.
+
+  --also DIR          the data directory of another node of the cluster; name each of them
+  --export FILE       where to keep the complete export (default: NEW.jsonl)
+  --forget-http-keys  f026acd only: accept that a retry over HTTP is applied again
+
+For a backup, these options go to quipu restore of the old build:
+  --key-file FILE, --backup ID, --at TIME, --log-time, --cluster ID, --ignore-cluster ID, --skip N`;
+
+const restoreOptions = {
+  "key-file": { type: "string" },
+  backup: { type: "string" },
+  at: { type: "string" },
+  "log-time": { type: "boolean" },
+  cluster: { type: "string" },
+  "ignore-cluster": { type: "string", multiple: true },
+  skip: { type: "string" },
+} as const;
+
+async function migrate(): Promise<void> {
+  const { values, positionals } = parseArgs({
+    allowPositionals: true,
+    options: {
+      ...restoreOptions,
+      also: { type: "string", multiple: true },
+      export: { type: "string" },
+      "forget-http-keys": { type: "boolean" },
+      help: { type: "boolean" },
+    },
+  });
+  const { also = [], export: exportTo, "forget-http-keys": forgetsHttpKeys = false, help, ...ofRestore } = values;
+  if (help === true) return console.log(usage);
+  const [old, next, extra] = positionals;
+  if (old === undefined || next === undefined || extra !== undefined)
+    throw invalidConfiguration(`name OLD and NEW.\n\n${usage}`);
+  const target = path.resolve(next);
+  const file = path.resolve(exportTo ?? `${target}.jsonl`);
+  const sources = [old, ...also];
+  for (const source of sources) for (const written of [target, file]) requireOutside(written, source);
+  requireOutside(file, target);
+  const isBackup = !isDataDirectory(old);
+  const commit = isBackup
+    ? await commitOfBackups(old, ofRestore["key-file"], ofRestore.backup)
+    : commitOfDirectory(old);
+  const restoreWords = Object.entries(ofRestore).flatMap(([name, value]) =>
+    [value].flat().map((each) => (each === true ? `--${name}` : `--${name}=${each}`)),
+  );
+  if (isBackup ? also.length > 0 : restoreWords.length > 0)
+    throw invalidConfiguration(
+      isBackup ? "--also is only for data directories" : `${restoreWords[0]} is only for backups`,
+    );
+  for (const other of also)
+    if (commitOfDirectory(other) !== commit) throw invalidConfiguration(`${other} is from another build than ${old}`);
+  if (existsSync(file)) throw invalidConfiguration(`${file} exists; remove it, or name another file with --export`);
+
+  console.log(`${old} is from commit ${commit}.`);
+  const build = await loadBuild(commit);
+  const directory = new NewDirectory(target);
+  let step: "export" | "import" | "done" = "export";
+  process.on("exit", () => {
+    if (step === "export") rmSync(file, { force: true });
+    if (step !== "done") directory.discard();
+  });
+  writeFileSync(file, "", { mode: 0o600 });
+  const copyOf = (at: number): string => path.join(directory.scratch, `old-${at}`);
+  if (isBackup) await restoreOld(commit, ["--from", old, "--data", copyOf(0), ...restoreWords]);
+  const checks = isBackup ? [] : sources.map((source, at) => copyStopped(source, copyOf(at)));
+  const directories = sources.map((_, at) => copyOf(at));
+  const { shardCount, notes } = await writeExport(build, { directories, file, forgetsHttpKeys });
+  for (const copy of directories) rmSync(copy, { recursive: true });
+  step = "import";
+  await importInto(directory.data, file, shardCount);
+  for (const requireUnchanged of checks) requireUnchanged();
+  directory.complete();
+  step = "done";
+  if (notes.length > 0) console.log(`\nWhat differs:\n${notes.map((note) => `- ${note}`).join("\n")}`);
+  console.log(`\nThe data is in ${target}. Start it with: quipu start --data ${target}`);
+  console.log(`For another cluster, run quipu import ${file} --users keep. Otherwise delete that file.`);
+}
+
+/** Resolves the symbolic links in a path whose end need not exist. */
+function realPathOf(file: string): string {
+  return existsSync(file) ? realpathSync(file) : path.join(realPathOf(path.dirname(file)), path.basename(file));
+}
+
+function requireOutside(file: string, directory: string): void {
+  const inside = `${realPathOf(path.resolve(directory))}${path.sep}`;
+  if (`${realPathOf(file)}${path.sep}`.startsWith(inside))
+    throw invalidConfiguration(`${file} must be outside ${directory}`);
+}
+
+// npm runs a script in the root of the repository, but paths are relative to where it was called.
+process.chdir(process.env["INIT_CWD"] ?? ".");
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(1));
+try {
+  await migrate();
+} catch (error) {
+  // The errors of an old build are of other classes. One without a code is a bug, and needs its stack.
+  console.error(error instanceof Error && "code" in error ? `Nothing was migrated: ${error.message}` : error);
+  process.exit(1);
+}
