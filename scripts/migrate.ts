@@ -6,7 +6,7 @@ import { existsSync, realpathSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { parseArgs } from "node:util";
 import { invalidConfiguration } from "@quipu/core";
-import { loadBuild } from "./migrate/builds.ts";
+import { commandOf, commits, loadBuild } from "./migrate/builds.ts";
 import { importInto, restoreOld } from "./migrate/commands.ts";
 import { NewDirectory } from "./migrate/new-directory.ts";
 import { commitOfBackups, commitOfDirectory, copyStopped, isDataDirectory } from "./migrate/old-data.ts";
@@ -20,6 +20,7 @@ the data directory of a stopped server, or a backup location. It is only read.
   --also DIR          the data directory of another node of the cluster; name each of them
   --export FILE       where to keep the complete export (default: NEW.jsonl)
   --forget-http-keys  f026acd only: accept that a retry over HTTP is applied again
+  --build COMMIT      instead of migrating, build that commit and print the path of its quipu
 
 For a backup, these options go to quipu restore of the old build:
   --key-file FILE, --backup ID, --at TIME, --log-time, --cluster ID, --ignore-cluster ID, --skip N`;
@@ -42,11 +43,24 @@ async function migrate(): Promise<void> {
       also: { type: "string", multiple: true },
       export: { type: "string" },
       "forget-http-keys": { type: "boolean" },
+      build: { type: "string" },
       help: { type: "boolean" },
     },
   });
-  const { also = [], export: exportTo, "forget-http-keys": forgetsHttpKeys = false, help, ...ofRestore } = values;
+  const {
+    also = [],
+    export: exportTo,
+    "forget-http-keys": forgetsHttpKeys = false,
+    build: wanted,
+    help,
+    ...ofRestore
+  } = values;
   if (help === true) return console.log(usage);
+  if (wanted !== undefined) {
+    const known = commits.find((each) => each === wanted);
+    if (known === undefined) throw invalidConfiguration(`--build takes one of ${commits.join(", ")}`);
+    return console.log(commandOf(known));
+  }
   const [old, next, extra] = positionals;
   if (old === undefined || next === undefined || extra !== undefined)
     throw invalidConfiguration(`name OLD and NEW.\n\n${usage}`);

@@ -100,7 +100,7 @@ const recipes: Readonly<Record<Commit, Recipe>> = {
 const repository = path.resolve(import.meta.dirname, "../..");
 
 /** Returns the directory of the built commit. The first call builds it, which needs git, npm and its registry. */
-export function builtCheckout(commit: Commit): string {
+function builtCheckout(commit: Commit): string {
   const cache = process.env["XDG_CACHE_HOME"] || path.join(homedir(), ".cache");
   const checkout = path.join(cache, "quipu", "builds", commit);
   if (existsSync(checkout)) return checkout;

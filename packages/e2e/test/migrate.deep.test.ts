@@ -15,15 +15,18 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { quipuCommand } from "quipudb/quipu-command";
 import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { builtCheckout, type Commit, commandOf, commits } from "../../../scripts/migrate/builds.ts";
 import { footprintOf } from "./early-builds/footprint.ts";
-import { requestsOf } from "./early-builds/requests.ts";
+import { type Commit, commits, requestsOf } from "./early-builds/requests.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const root = temporaryDirectory();
 const secret = "a-secret-for-the-admin-and-the-cluster";
 const secretFile = path.join(root, "secret");
 writeFileSync(secretFile, secret, { mode: 0o600 });
+
+/** The `quipu` of each old build. */
+const commands = new Map<Commit, string | undefined>();
+const commandOf = (commit: Commit): string => commands.get(commit) as string;
 
 type Ask = (lines: readonly string[], token?: string) => Promise<readonly (readonly [string, unknown])[]>;
 
@@ -196,10 +199,13 @@ async function soleNode(): Promise<readonly string[]> {
   ];
 }
 
-beforeAll(() => {
+beforeAll(async () => {
   // For npm: see scripts/test/global-setup.ts.
   vi.stubEnv("NODE_EXTRA_CA_CERTS", process.env["TEST_REGISTRY_CA_CERTS"]);
-  for (const commit of commits) builtCheckout(commit);
+  for (const commit of commits) {
+    const output = await succeed(...migration("--build", commit));
+    commands.set(commit, /^\/.*quipu$/m.exec(output)?.[0]);
+  }
   vi.unstubAllEnvs();
 }, 30 * 60_000);
 

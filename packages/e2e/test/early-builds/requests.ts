@@ -1,5 +1,7 @@
 /** What the test of `npm run migrate` asks of the builds before 1.0.0, and again of today's. */
-import type { Commit } from "../../../../scripts/migrate/builds.ts";
+
+export const commits = ["5c64e61b", "26efaf5e", "f026acd"] as const;
+export type Commit = (typeof commits)[number];
 
 export interface Requests {
   /** Run once, on the old build. */
