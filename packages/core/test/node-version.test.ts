@@ -12,7 +12,7 @@ test("every package.json names the same versions", () => {
   for (const directory of [".", ...packages]) {
     const text = readFileSync(path.join(root, directory, "package.json"), "utf8");
     const { engines, version } = JSON.parse(text) as { engines?: { node?: string }; version?: string };
-    if (directory !== ".") expect(version, directory).toBe(ownVersion);
+    expect(version, directory).toBe(ownVersion);
     expect(engines?.node, directory).toBe(`>=${nodeVersionMin}`);
   }
 });
