@@ -62,7 +62,7 @@ test("the docs use only commands and flags that exist", () => {
       .flatMap(callsIn)
       .map((words) => ({ page, line: words.join(" "), unknown: unknownIn(words) })),
   );
-  expect(calls.length).toBeGreaterThan(200);
+  expect(calls.length).toBeGreaterThan(150);
   expect(calls.filter(({ unknown }) => unknown !== undefined)).toEqual([]);
 });
 

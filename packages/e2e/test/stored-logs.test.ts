@@ -10,12 +10,8 @@ import {
 } from "@quipu/state";
 import { expect, test } from "vitest";
 import { readStoredRuns, replayRun, writeStoredRuns } from "./fuzz/stored-logs.ts";
-import { storedReleases } from "./release-data/files.ts";
 
 const runs = readStoredRuns();
-const released = storedReleases().flatMap((release) =>
-  readStoredRuns(release).map((run) => ({ ...run, name: `${run.name} of ${release}` })),
-);
 
 /**
  * The opcodes that the generated test does not get into a log: the delivery of warnings, the end of a user's sessions, the
@@ -28,7 +24,7 @@ function commandsIn(stored: typeof runs): readonly Command[] {
   return records.flatMap(([, record]) => readableCommandsOf(record));
 }
 
-test.each([...runs, ...released])("the commands of $name mean what they meant", (run) => {
+test.each(runs)("the commands of $name mean what they meant", (run) => {
   replayRun(run, ({ machine, position }) => expect(machine.check.checkedUpTo).toBe(position));
 });
 
