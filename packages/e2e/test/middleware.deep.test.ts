@@ -145,8 +145,9 @@ async function setUpWith(serve: Serve, handle: Handler, more: Options = {}, laye
   const server = await serve(client.plans("api:", { onUnbooked }), more, handler, layer);
   if (!server.listening) await once(server, "listening");
   onTestFinished(async () => {
+    server.close();
     // A server of HTTP/2 has no such method.
-    (server.close() as Partial<Server>).closeAllConnections?.();
+    (server as Partial<Server>).closeAllConnections?.();
     await client.close();
     await Promise.all([admin.close(), proxy.stop()]);
   });
