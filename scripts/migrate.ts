@@ -97,15 +97,17 @@ async function migrate(): Promise<void> {
   if (isBackup) await restoreOld(commit, ["--from", old, "--data", copyOf(0), ...restoreWords]);
   const checks = isBackup ? [] : sources.map((source, at) => copyStopped(source, copyOf(at)));
   const directories = sources.map((_, at) => copyOf(at));
-  const { shardCount, notes } = await writeExport(build, { directories, file, forgetsHttpKeys });
+  const exported = await writeExport(build, { directories, file, forgetsHttpKeys });
+  const { notes, needsLogin } = exported;
   for (const copy of directories) rmSync(copy, { recursive: true });
   step = "import";
-  await importInto(directory.data, file, shardCount);
+  await importInto(directory.data, file, exported);
   for (const requireUnchanged of checks) requireUnchanged();
   directory.complete();
   step = "done";
   if (notes.length > 0) console.log(`\nWhat differs:\n${notes.map((note) => `- ${note}`).join("\n")}`);
-  console.log(`\nThe data is in ${target}. Start it with: quipu start --data ${target}`);
+  const login = needsLogin ? " --admin-secret-file FILE" : "";
+  console.log(`\nThe data is in ${target}. Start it with: quipu start --data ${target}${login}`);
   console.log(`For another cluster, run quipu import ${file} --users keep. Otherwise delete that file.`);
 }
 

@@ -30,6 +30,8 @@ import { Requests } from "./requests.ts";
 
 export interface Exported {
   readonly shardCount: number;
+  /** True if the old data has users, or remembers that it requires a login. */
+  readonly needsLogin: boolean;
   /** What differs from the old data. */
   readonly notes: readonly string[];
 }
@@ -59,6 +61,7 @@ export async function writeExport(
   const requests = new Requests(build);
   const notes = new Notes();
   let shardCount = 0;
+  let needsLogin = false;
   let buffered = "";
   const descriptor = openSync(file, "w", 0o600);
   const writeText = (text: string): void => {
@@ -75,6 +78,7 @@ export async function writeExport(
     const migration = { build, requests, notes, shardCount, writers, forgetsHttpKeys };
     endOpenTransactions(build, states);
     noteSystemEntries(notes, states[0] as OldState);
+    needsLogin = users.length > 0 || settingsOf(states[0] as OldState).includes("login");
     const { rules, periods } = convertBillingDays(migration, states, newestRules(states));
     const atMs = Math.max(...states.map(({ logTimeMs }) => logTimeMs));
     for (const line of headLines({
@@ -101,7 +105,7 @@ export async function writeExport(
   } finally {
     closeSync(descriptor);
   }
-  return { shardCount, notes: notes.lines };
+  return { shardCount, needsLogin, notes: notes.lines };
 }
 
 function usersOf(first: OldState): readonly ReturnType<typeof exportedUser.parse>[] {
@@ -111,9 +115,12 @@ function usersOf(first: OldState): readonly ReturnType<typeof exportedUser.parse
   );
 }
 
+function settingsOf(first: OldState): readonly string[] {
+  return Object.keys((systemEntry(first, "settings") as { readonly values: object } | undefined)?.values ?? {});
+}
+
 function noteSystemEntries(notes: Notes, first: OldState): void {
-  const settings = systemEntry(first, "settings") as { readonly values: object } | undefined;
-  const names = Object.keys(settings?.values ?? {});
+  const names = settingsOf(first);
   if (names.length > 0)
     notes.add(`Settings are not data. Give the new server what the old one had for: ${names.join(", ")}.`);
   if (systemEntry(first, "successor") !== undefined)

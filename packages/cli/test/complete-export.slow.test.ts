@@ -3,10 +3,11 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 
 const root = temporaryDirectory();
 
@@ -198,4 +199,18 @@ test("nothing is imported from a file that is cut off or damaged, or by a user w
   expect([code, await admin("GET", "a")]).toEqual([1, "1"]);
   expect(stdout).toMatch(/have no token.*a: 5 in the source, 1 in Quipu/s);
   expect((await copy.ask(token, "GET", "/v1/counters/a"))[0]).toBe(401);
+});
+
+test("a server without a login takes no tokens, which would work once it has one", async () => {
+  const [source, open] = await Promise.all([openSecured(), openNodeIn(path.join(root, "open"))]);
+  onTestFinished(() => open.close());
+  await source.add("shop", { write: [""] });
+  await fill(await source.client(adminSecret), ["SET a 1"]);
+  const file = path.join(root, "users.jsonl");
+  await quipu(source, `export ${file}`);
+  const endpoint = `http://127.0.0.1:${open.endpoints.http.port}`;
+  const refused = await runCli(["import", file, "--users", "keep", "--endpoint", endpoint]);
+  expect(refused.stderr).toContain("does not require a login");
+  const imported = await runCli(["import", file, "--output", "json", "--endpoint", endpoint]);
+  expect(JSON.parse(imported.stdout)).toMatchObject({ created: 1, usersWithoutToken: 1 });
 });

@@ -217,6 +217,10 @@ describe.each(commits)("%s", (commit) => {
     await expectRefusal("Stop that server first", at("old"), at("new"));
     await old.process.stop("SIGKILL");
     await migrate([at("old")], at("new"));
+    if (commit !== "f026acd") {
+      const unprotected = run("timeout", ["60", quipuCommand, "start", "--data", at("new"), "--resp-port", "0"]);
+      expect((await unprotected).output).toContain("clients must log in");
+    }
     await check(at("new"));
   });
 

@@ -68,7 +68,8 @@ export class DumpImport {
   async put(record: DumpRecord): Promise<void> {
     if (record.dump === "slot") return await this.#add(record);
     if (record.dump === "user") {
-      this.#users.push(this.#options.keepsTokens ? record.user : { ...record.user, tokenHashes: [] });
+      // Users are added last, but a server that won't take them says so first.
+      if (this.#users.push(record.user) === 1) await this.#addUsers([]);
     } else if (record.dump === "shared") {
       if (this.#groups.length > 0 || this.#bytes + record.bytes > requestBytesMax) await this.#send();
       this.#shared.push(record.entry);
@@ -91,16 +92,20 @@ export class DumpImport {
       await this.#run([{ type: "loadScript", database: null, script, ...(owner === undefined ? {} : { owner }) }]);
     } else if (record.dump === "end") {
       if (this.#users.length === 0) return;
-      const added = await (
-        await this.#plainOf(0)
-      ).target.bulk.runIdempotent(["Q.IMPORT", "USERS", JSON.stringify(this.#users)]);
-      this.#report[this.#options.keepsTokens ? "users" : "usersWithoutToken"] = Number(added);
+      this.#report[this.#options.keepsTokens ? "users" : "usersWithoutToken"] = await this.#addUsers(this.#users);
     } else {
       const plain = await this.#plainOf(record.database);
       if (record.dump === "plans") await plain.target.bulk.runIdempotent(["Q.IMPORT", "PLANS", record.stored]);
       await plain.put(record.plain);
       await plain.finish();
     }
+  }
+
+  /** Resolves to the number of those that are new. */
+  async #addUsers(users: readonly object[]): Promise<number> {
+    const { target } = await this.#plainOf(0);
+    const request = JSON.stringify({ keepsTokens: this.#options.keepsTokens, users });
+    return Number(await target.bulk.runIdempotent(["Q.IMPORT", "USERS", request]));
   }
 
   async #add(record: SlotRecord): Promise<void> {

@@ -305,13 +305,13 @@ export class Users {
     await this.#change((users) => users.filter((user) => user.name !== name), name);
   }
 
-  /**
-   * Adds the users of an export, except those whose names are taken. Resolves to their number. Like a restore, it
-   * does so also while no login is required.
-   */
+  /** Adds the users of an export, except those whose names are taken. Resolves to their number. */
   async import(json: unknown): Promise<number> {
-    const given = z.array(exportedUser).safeParse(json).data;
-    if (given === undefined) throw new QuipuError("INVALID_ARGUMENT", "these are not the users of an export");
+    const request = z.object({ keepsTokens: z.boolean(), users: z.array(exportedUser) }).safeParse(json).data;
+    if (request === undefined) throw new QuipuError("INVALID_ARGUMENT", "these are not the users of an export");
+    // Otherwise anyone could leave a token that works as soon as a login is required.
+    if (request.keepsTokens) this.#requireLogin();
+    const given = request.users.map((user) => (request.keepsTokens ? user : { ...user, tokenHashes: [] }));
     let count = 0;
     await this.#store((users) => {
       const all = new Map(
@@ -324,12 +324,15 @@ export class Users {
     return count;
   }
 
+  #requireLogin(): void {
+    if (this.areRequired) return;
+    const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
+    throw invalidConfiguration(`this server does not require a login, so users would have no effect: ${hint}`);
+  }
+
   /** Changes the stored users. If `name` is given, that user must exist. */
   async #change(change: (users: readonly StoredUser[]) => readonly StoredUser[], name?: string): Promise<void> {
-    if (!this.areRequired) {
-      const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
-      throw invalidConfiguration(`this server does not require a login, so users would have no effect: ${hint}`);
-    }
+    this.#requireLogin();
     await this.#store((users) => {
       if (name !== undefined && !users.some((user) => user.name === name)) throw noUser(name);
       return change(users);
