@@ -11,6 +11,8 @@ import { CounterMachine } from "../src/machine/machine.ts";
 import type { Command } from "../src/record/command.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 import { grant, hold, release, settle } from "./support/hold-commands.ts";
+import { dayMs, PlanBench } from "./support/plan-bench.ts";
+import { unconfirmedOf } from "./support/plan-periods.ts";
 
 const add = (key: string, delta: number): Command => ({ type: "add", database: 0, key: bytes(key), delta });
 const flush: Command = { type: "flush", database: 0 };
@@ -25,7 +27,8 @@ function benchAfter(...commands: Command[]): Bench {
 }
 
 /** The slots that these tests use. Visiting all would take most of their time. */
-const slots = ["a", "b", "t", "cart", "missing"].map((tag) => keySlot(bytes(tag))).sort((left, right) => left - right);
+const tags = ["a", "b", "t", "cart", "missing", "acme", ":shared"];
+const slots = tags.map((tag) => keySlot(bytes(tag))).sort((left, right) => left - right);
 
 function exported(source: Bench): readonly SlotEntry[] {
   const shard = new ClusterExport().open(source.machine, SlotSet.of(slots.map((slot) => [slot, slot] as const)));
@@ -143,6 +146,69 @@ describe("a hold on a missing key", () => {
     const target = benchAfter();
     load(target, [other]);
     expect(load(target, exported(benchAfter(holding)))).toEqual(["0"]);
+  });
+});
+
+describe.each([
+  ["an open lease", 0],
+  ["a lapsed lease", 6_000],
+])("%s", (_, ageMs) => {
+  const meter = "tokens";
+  // oxlint-disable-next-line unicorn/no-thenable -- The plans file has this field.
+  const monthly = { meter, included: 1_600, then: "credit", every: "period" };
+  const free = { monthly, total: { meter, max: 9_000 }, speed: { meter, rate: "1/day", burst: 9_000 } };
+  const file = { default: "free", plans: { free }, shared: { pool: { meter, max: 9_000 } } };
+  const leftOf = (bench: PlanBench): Plain[] =>
+    Object.values({ ...bench.rows(), ...bench.rows(":shared") }).map(({ left }) => left);
+  const booksOf = (bench: PlanBench): unknown[] => [
+    bench.invoice(),
+    unconfirmedOf(bench.machine, "acme"),
+    bench.credit,
+  ];
+
+  function wait(bench: PlanBench, ms: number): void {
+    bench.tick(ms);
+    for (let round = 0; round < 3; round++) bench.node.recover();
+  }
+
+  /** Returns a shard that has imported, twice, a lease of 100 tokens that only credit covers. */
+  function imported(delayMs: number): PlanBench {
+    const [source, target] = [new PlanBench(file), new PlanBench(file)];
+    source.grant("first", 1_600);
+    source.use(1_600);
+    source.admit({ id: "lease", isLease: true, estimate: { tokens: 100 }, forMs: 5_000 });
+    wait(source, ageMs);
+    target.tickTo(source.timeMs + delayMs);
+    const groups = bySlot(exported(source));
+    const times = { exportedAtMs: source.timeMs, partsStayMs: 5_000 };
+    for (const entries of [...groups, ...groups])
+      target.run({ type: "importSlot", database: 0, key: keyOf(entries[0]), ...times, entries });
+    return target;
+  }
+
+  test("still counts on every limit, is shown as unconfirmed, and is never paid from credit", () => {
+    const target = imported(60_000);
+    expect([leftOf(target), booksOf(target)]).toEqual([
+      [0, 7_300, 7_300, 7_300],
+      [["1600 0 0"], ageMs === 0 ? 0 : 100, 1_600],
+    ]);
+    expect(target.use(1_501)).not.toBe("ALLOWED");
+    wait(target, 6_000);
+    expect(leftOf(target)).toEqual([0, 7_300, 7_300, 7_300]);
+    for (let day = 0; day < 2; day++) wait(target, dayMs);
+    expect([target.use(1_501), target.use(1_500)]).toEqual(["PAY", "ALLOWED"]);
+    while (target.timeMs < Date.UTC(2027, 1, 3)) wait(target, dayMs);
+    expect(booksOf(target)).toEqual([["1600 1500 0 final"], 100, 100]);
+    expect(target.machine.statistics.holdEntries).toBe(0);
+  });
+
+  test.each([0, 30 * dayMs])("is corrected by a late report, %i ms after the export", (delayMs) => {
+    const target = imported(delayMs);
+    wait(target, 6_000);
+    expect(booksOf(target)).toEqual([["1600 0 0"], 100, 1_600]);
+    target.end("lease", 30);
+    expect([target.rows().total?.left, target.rows(":shared").pool?.left]).toEqual([7_370, 7_370]);
+    expect(booksOf(target)).toEqual([[`1600 30 0${delayMs === 0 ? "" : " final"}`], 0, 1_570]);
   });
 });
 
