@@ -96,9 +96,9 @@ test("quipu user add creates a user without rights, for monitoring, but takes no
 
 describe.sequential("each example sells one shirt, and only once", () => {
   let sold = 0;
-  test.each(examples)("$name", async ({ language, source }) => {
+  test.for(examples)("$name", async ({ language, source }, { skip }) => {
     const isMissing = language === "python" && !existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
-    if (isMissing && process.env["CI"] === undefined) return;
+    skip(isMissing && process.env["CI"] === undefined, "needs python3-redis");
     sold += 1;
     expect(stockIn(await runExample(language, source))).toBe(-sold);
     expect(stockIn(await runExample(language, source))).toBe(-sold);
