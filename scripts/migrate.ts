@@ -9,20 +9,20 @@ import { invalidConfiguration } from "@quipu/core";
 import { commandOf, commits, loadBuild } from "./migrate/builds.ts";
 import { importInto, restoreOld } from "./migrate/commands.ts";
 import { NewDirectory } from "./migrate/new-directory.ts";
-import { commitOfBackups, commitOfDirectory, copyStopped, isDataDirectory } from "./migrate/old-data.ts";
+import { commitOfBackups, commitOfDirectory, copyOfStandby, copyStopped, isDataDirectory } from "./migrate/old-data.ts";
 import { writeExport } from "./migrate/write-export.ts";
 
 const usage = `Usage: npm run migrate -- OLD NEW [options]
 
 Moves the data of commit 5c64e61b, 26efaf5e or f026acd into the new data directory NEW. OLD is
-the data directory of a stopped server, or a backup location. It is only read.
+the data directory of a stopped server or standby, or a backup location. It is only read.
 
   --also DIR          the data directory of another node of the cluster; name each of them
   --export FILE       where to keep the complete export (default: NEW.jsonl)
   --forget-http-keys  f026acd only: accept that a retry over HTTP is applied again
   --build COMMIT      instead of migrating, build that commit and print the path of its quipu
 
-For a backup, these options go to quipu restore of the old build:
+For a backup or a standby, these options go to quipu restore of the old build:
   --key-file FILE, --backup ID, --at TIME, --log-time, --cluster ID, --ignore-cluster ID, --skip N`;
 
 const restoreOptions = {
@@ -69,9 +69,11 @@ async function migrate(): Promise<void> {
   const sources = [old, ...also];
   for (const source of sources) for (const written of [target, file]) requireOutside(written, source);
   requireOutside(file, target);
-  const isBackup = !isDataDirectory(old);
+  const ofStandby = copyOfStandby(old);
+  const from = ofStandby ?? old;
+  const isBackup = !isDataDirectory(from);
   const commit = isBackup
-    ? await commitOfBackups(old, ofRestore["key-file"], ofRestore.backup)
+    ? await commitOfBackups(from, ofRestore["key-file"], ofRestore.backup)
     : commitOfDirectory(old);
   const restoreWords = Object.entries(ofRestore).flatMap(([name, value]) =>
     [value].flat().map((each) => (each === true ? `--${name}` : `--${name}=${each}`)),
@@ -85,23 +87,28 @@ async function migrate(): Promise<void> {
   if (existsSync(file)) throw invalidConfiguration(`${file} exists; remove it, or name another file with --export`);
 
   console.log(`${old} is from commit ${commit}.`);
+  if (ofStandby !== undefined)
+    console.log("It is a standby, and may lack the last changes. If its primary cluster still exists, migrate that.");
   const build = await loadBuild(commit);
   const directory = new NewDirectory(target);
-  let step: "export" | "import" | "done" = "export";
+  let step: "export" | "import" | "check" | "done" = "export";
   process.on("exit", () => {
-    if (step === "export") rmSync(file, { force: true });
+    // The export of a directory that has changed meanwhile lacks those changes.
+    if (step === "export" || step === "check") rmSync(file, { force: true });
     if (step !== "done") directory.discard();
   });
   writeFileSync(file, "", { mode: 0o600 });
   const copyOf = (at: number): string => path.join(directory.scratch, `old-${at}`);
-  if (isBackup) await restoreOld(commit, ["--from", old, "--data", copyOf(0), ...restoreWords]);
+  if (isBackup) await restoreOld(commit, ["--from", from, "--data", copyOf(0), ...restoreWords]);
   const checks = isBackup ? [] : sources.map((source, at) => copyStopped(source, copyOf(at)));
   const directories = sources.map((_, at) => copyOf(at));
-  const exported = await writeExport(build, { directories, file, forgetsHttpKeys });
+  const restoredAtMs = isBackup ? Date.now() : 0;
+  const exported = await writeExport(build, { directories, file, forgetsHttpKeys, restoredAtMs });
   const { notes, needsLogin } = exported;
   for (const copy of directories) rmSync(copy, { recursive: true });
   step = "import";
   await importInto(directory.data, file, exported);
+  step = "check";
   for (const requireUnchanged of checks) requireUnchanged();
   directory.complete();
   step = "done";

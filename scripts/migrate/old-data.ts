@@ -29,6 +29,15 @@ export function isDataDirectory(directory: string): boolean {
   return existsSync(path.join(directory, "metadata"));
 }
 
+/** Returns the backups that a standby keeps of its primary cluster, unless it has been promoted. */
+export function copyOfStandby(directory: string): string | undefined {
+  const has = (name: string): boolean => existsSync(path.join(directory, name));
+  // A backup location has backups of its own.
+  const copy =
+    has("took-over") || has("backups") ? undefined : ["standby", "replica"].find((each) => has(`${each}/backups`));
+  return copy && path.join(directory, copy);
+}
+
 /** Returns the identity of a node. A single server of f026acd has none. */
 export function identityIn(directory: string): OldIdentity | undefined {
   const value = registerIn(directory, "identity");
@@ -55,7 +64,10 @@ export function commitOfDirectory(directory: string): Commit {
   const identity = identityIn(directory);
   if (identity === undefined && registerIn(directory, "chain/0") === undefined) {
     const what = `${directory} has no log: its node kept that in PostgreSQL, etcd or ZooKeeper, or has never served`;
-    throw invalidConfiguration(`${what}. Create a backup with the old build, and migrate that`);
+    const next = "Stop the clients, create a backup with the old build, and migrate that";
+    throw invalidConfiguration(
+      `${what}. ${next}. Commit f026acd has no backups, so such a node of it cannot be migrated`,
+    );
   }
   if (identity?.format !== undefined) return "5c64e61b";
   // A restored directory has no log yet, and f026acd had no backups.

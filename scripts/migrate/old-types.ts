@@ -201,6 +201,7 @@ export interface OldMachine {
   readonly epoch?: number;
   readonly slots?: OldSlots | undefined;
   apply(position: number, record: Uint8Array): unknown;
+  stateHash(): string;
   abandonMerge?(): void;
 }
 

@@ -2,7 +2,6 @@
  * Lets an old build replay copies of its data directories, with the dry run of its recovery. No old server runs, so no
  * peer, archive, webhook or datastore is contacted, and log time stands still.
  */
-import { crc32 } from "node:zlib";
 import { invalidConfiguration } from "@quipu/core";
 import { systemDatabase } from "@quipu/state";
 import type { OldBuild } from "./builds.ts";
@@ -81,7 +80,7 @@ async function replayCluster(
   given: ReadonlySet<number | undefined>,
 ): Promise<readonly OldShard[]> {
   const recoveries: OldRecovery[] = [];
-  const records = opened.length > 1 && commit !== "5c64e61b" ? noteRecords(code) : new Map<OldMachine, Records>();
+  const pasts = opened.length > 1 && commit !== "5c64e61b" ? notePasts(code) : new Map<OldMachine, Past>();
   // Only 5c64e61b can tell the records of a deposed leader from later ones.
   if (commit === "5c64e61b")
     recoveries.push(await code.recoverCluster({ ...opened[0], others: opened.slice(1), isConfirmed: false }));
@@ -95,7 +94,7 @@ async function replayCluster(
   if (known.some(({ size }) => size < numbers.length)) throw unsettled("the nodes disagree on the shards");
   return numbers.map((number) => {
     const own = copies.filter(({ shard }) => shard === number);
-    const best = own.find((copy) => own.every((other) => continues(copy, other, records)));
+    const best = own.find((copy) => own.every((other) => continues(copy, other, pasts)));
     if (best === undefined) throw unsettled(`no node is known to have all changes of shard ${number}`);
     for (const copy of own) requireWholeLog(copy, best.machine);
     best.machine.abandonMerge?.();
@@ -103,26 +102,27 @@ async function replayCluster(
   });
 }
 
-/** The checksums of the records that a machine has applied, by position. */
-type Records = Map<number, number>;
+/** The hashes of the states that a machine has had, by position. */
+type Past = Map<number, string>;
 
-function noteRecords({ CounterMachine: { prototype } }: OldCode): ReadonlyMap<OldMachine, Records> {
-  const records = new Map<OldMachine, Records>();
+function notePasts({ CounterMachine: { prototype } }: OldCode): ReadonlyMap<OldMachine, Past> {
+  const pasts = new Map<OldMachine, Past>();
   // oxlint-disable-next-line typescript/unbound-method -- It is called with its machine.
   const { apply } = prototype;
   prototype.apply = function (this: OldMachine, position, record) {
-    records.set(this, (records.get(this) ?? new Map<number, number>()).set(position, crc32(record)));
+    pasts.set(this, (pasts.get(this) ?? new Map<number, string>()).set(this.appliedLsn, this.stateHash()));
     return apply.call(this, position, record);
   };
-  return records;
+  return pasts;
 }
 
-/** True if `copy` has every record of `other` that may have been acknowledged. */
-function continues(copy: OldShard, other: OldShard, records: ReadonlyMap<OldMachine, Records>): boolean {
-  if (copy.machine.appliedLsn < other.machine.appliedLsn) return false;
-  return [...(records.get(other.machine) ?? [])].every(
-    ([position, checksum]) => position <= copy.storedPosition || records.get(copy.machine)?.get(position) === checksum,
-  );
+/** True if `copy` has every record of `other` that may have been acknowledged, also those in its checkpoint. */
+function continues(copy: OldShard, { machine: other }: OldShard, pasts: ReadonlyMap<OldMachine, Past>): boolean {
+  const { machine, storedPosition } = copy;
+  if (machine === other || other.appliedLsn <= storedPosition) return true;
+  const hash =
+    machine.appliedLsn === other.appliedLsn ? machine.stateHash() : pasts.get(machine)?.get(other.appliedLsn);
+  return hash === other.stateHash();
 }
 
 /** Any node may be the only one that has both an acknowledged change and the rest of its log. */

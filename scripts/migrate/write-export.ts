@@ -41,6 +41,11 @@ export interface ExportOptions {
   readonly directories: readonly string[];
   readonly file: string;
   readonly forgetsHttpKeys: boolean;
+  /**
+   * The time of the restore that has made the directory, or 0. It has postponed holds and idempotency keys by the age of the
+   * backup, which the import must not do again.
+   */
+  readonly restoredAtMs: number;
 }
 
 type Write = (entry: ExportedEntry) => void;
@@ -56,7 +61,7 @@ const bufferedMax = 1024 * 1024;
 
 export async function writeExport(
   build: OldBuild,
-  { directories, file, forgetsHttpKeys }: ExportOptions,
+  { directories, file, forgetsHttpKeys, restoredAtMs }: ExportOptions,
 ): Promise<Exported> {
   const requests = new Requests(build);
   const notes = new Notes();
@@ -80,7 +85,7 @@ export async function writeExport(
     noteSystemEntries(notes, states[0] as OldState);
     needsLogin = users.length > 0 || settingsOf(states[0] as OldState).includes("login");
     const { rules, periods } = convertBillingDays(migration, states, newestRules(states));
-    const atMs = Math.max(...states.map(({ logTimeMs }) => logTimeMs));
+    const atMs = Math.max(restoredAtMs, ...states.map(({ logTimeMs }) => logTimeMs));
     for (const line of headLines({
       atMs,
       users,

@@ -1,7 +1,8 @@
 /** `npm run migrate` moves what the real builds before 1.0.0 have written. The first run builds them, which takes minutes. */
 import { execFile } from "node:child_process";
-import { existsSync, mkdtempSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   etcdMissing,
   freePort,
@@ -175,8 +176,8 @@ async function migrate(sources: readonly string[], data: string, ...flags: reado
   return output;
 }
 
-async function expectRefusal(text: string, old: string, data: string): Promise<void> {
-  expect(await run(...migration(old, data))).toEqual({ code: 1, output: expect.stringContaining(text) });
+async function expectRefusal(text: string, old: string, data: string, ...flags: readonly string[]): Promise<void> {
+  expect(await run(...migration(old, data, ...flags))).toEqual({ code: 1, output: expect.stringContaining(text) });
   expect([existsSync(data), existsSync(`${data}.jsonl`)]).toEqual([false, false]);
 }
 
@@ -284,8 +285,80 @@ describe.each(commits)("%s", (commit) => {
     await old.process.stop("SIGKILL");
     await expectRefusal("--key-file", at("backups"), at("new"));
     expect(await migrate([at("backups")], at("new"), "--key-file", at("key"))).toMatch(/invoice\s+41\s+1,?041/);
+    // A hold gets the time that it had left, whatever the age of the backup.
+    const exported = readFileSync(at("new.jsonl"), "utf8");
+    const timeOf = (pattern: RegExp): number => Number(pattern.exec(exported)?.[1]);
+    const leftMs = timeOf(/"type":"hold","key":"cart".*?"expiresAtMs":(\d+)/) - timeOf(/"atMs":(\d+)/);
+    expect(leftMs).toBeLessThanOrEqual(6_000_000);
     await check(at("new"), () => true);
   });
+
+  test.runIf(commit !== "f026acd")("a server whose shards have split and, where that exists, merged", async () => {
+    const at = directories();
+    const old = await start(commit, at("old"));
+    const check = await fill(commit, old);
+    const changes = ["split 0", "split 0", "split 1", ...(commit === "5c64e61b" ? ["merge 2 --into 1"] : [])];
+    for (const change of changes)
+      await succeed(commandOf(commit), ["shards", ...change.split(" "), "--endpoint", old.endpoint]);
+    await old.process.stop("SIGKILL");
+    await migrate([at("old")], at("new"));
+    await check(at("new"));
+  });
+
+  test.runIf(commit !== "f026acd")("a standby, at its end and at an earlier moment", async () => {
+    const at = directories();
+    const old = await start(commit, at("old"));
+    const follows = [commit === "5c64e61b" ? "--standby-of" : "--replica-of", old.endpoint];
+    const standby = await start(commit, at("standby"), follows);
+    const pay = async (id: string, total: string): Promise<void> => {
+      await old.ask([`Q.ONCE ${id} INCR paid`]);
+      await expect.poll(() => standby.ask(["GET paid"]), { timeout: 60_000 }).toEqual([["GET paid", total]]);
+    };
+    await pay("first", "1");
+    await sleep(2_000);
+    const between = new Date().toISOString();
+    await sleep(2_000);
+    await pay("second", "2");
+    await sleep(2_000);
+    await standby.process.stop("SIGTERM");
+    await old.process.stop("SIGKILL");
+
+    const before = footprintOf(at("standby"));
+    const words = ["start", "--data", at("standby"), "--resp-port", "0", "--standby-of", old.endpoint];
+    expect((await run("timeout", ["60", quipuCommand, ...words])).output).toContain("from a build before Quipu 1.0.0");
+    expect(footprintOf(at("standby"))).toEqual(before);
+
+    expect(await migrate([at("standby")], at("new"))).toContain("may lack the last changes");
+    await migrate([at("standby")], at("earlier"), "--at", between);
+    const lines = ["GET paid", "Q.ONCE first INCR paid", "Q.ONCE second INCR paid", "GET paid"];
+    const repliesOf = async (data: string) => (await (await start("today", data)).ask(lines)).map(([, reply]) => reply);
+    expect(await repliesOf(at("new"))).toEqual(["2", "1", "2", "2"]);
+    expect(await repliesOf(at("earlier"))).toEqual(["1", "1", "2", "2"]);
+  });
+});
+
+test("a longer log that contradicts the checkpoint of another node stops the migration", async () => {
+  const at = directories();
+  const peers = (await freePorts(2)).map((port, index) => `n${index}=127.0.0.1:${port}`).join(",");
+  const flags = ["--cell-peers", peers, "--cell-secret-file", secretFile];
+  /** Resolves to true if n0 has written a checkpoint since the first of the changes. */
+  const serve = async (folder: string, changes: number, signal: NodeJS.Signals): Promise<boolean> => {
+    const nodes = await Promise.all(
+      ["n0", "n1"].map((name) => start("26efaf5e", at(`${folder}/${name}`), [...flags, "--name", name])),
+    );
+    const before = footprintOf(at(`${folder}/n0/store`)).join();
+    await nodes[0]?.ask(Array<string>(changes).fill(`INCR ${folder}`));
+    await Promise.all(nodes.map((node) => node.process.stop(signal)));
+    return footprintOf(at(`${folder}/n0/store`)).join() !== before;
+  };
+  // Two futures of one cluster. One stands for the records of a deposed leader, which are in no checkpoint.
+  await serve("true", 1, "SIGTERM");
+  do {
+    rmSync(at("deposed"), { recursive: true, force: true });
+    cpSync(at("true"), at("deposed"), { recursive: true });
+  } while (await serve("deposed", 50, "SIGKILL"));
+  expect(await serve("true", 10, "SIGTERM")).toBe(true);
+  await expectRefusal("all changes of shard 0", at("deposed/n0"), at("new"), "--also", at("true/n1"));
 });
 
 test("keys of f026acd that a retry over HTTP would not find stop the migration", async () => {
@@ -321,7 +394,7 @@ test.for([
     expect(await old.ask(["INCR visits"])).toEqual([["INCR visits", "1"]]);
     await succeed(commandOf("5c64e61b"), ["backup", "create", "--to", at("backups"), "--endpoint", old.endpoint]);
     await old.process.stop("SIGKILL");
-    await expectRefusal("Create a backup with the old build", at("old"), at("new"));
+    await expectRefusal("create a backup with the old build", at("old"), at("new"));
     await migrate([at("backups")], at("new"));
     expect(await (await start("today", at("new"))).ask(["GET visits"])).toEqual([["GET visits", "1"]]);
     const datastore = engine === "etcd" ? `etcd://127.0.0.1:${service.ports[0]}` : endpoint;

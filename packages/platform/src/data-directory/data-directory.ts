@@ -26,7 +26,7 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { crc32 } from "node:zlib";
+import { brotliDecompressSync, crc32 } from "node:zlib";
 import { AdvisedError, fromEarlyBuild, hasCode, QuipuError } from "@quipu/core";
 import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
@@ -176,8 +176,26 @@ export function isOfEarlyBuild(directory: string): boolean {
   }
 }
 
+/**
+ * True if a standby of such a build has written the directory. It has no metadata, but a backup: at first in `replica/`, and
+ * later as today, with the version 0.1.0 in a manifest that is one compressed chunk between 34 and 16 other bytes.
+ */
+function isOfEarlyStandby(directory: string): boolean {
+  if (existsSync(path.join(directory, "metadata"))) return false;
+  if (existsSync(path.join(directory, "replica", "backups"))) return true;
+  const manifests = path.join(directory, "standby", "backups");
+  try {
+    return readdirSync(manifests).some((name) => {
+      const chunk = readFileSync(path.join(manifests, name)).subarray(34, -16);
+      return brotliDecompressSync(chunk).toString().startsWith('{"version":"0.1.0"');
+    });
+  } catch {
+    return false;
+  }
+}
+
 function refuseEarlyBuild(directory: string): void {
-  if (isOfEarlyBuild(directory)) throw fromEarlyBuild(`the data directory ${directory}`);
+  if (isOfEarlyBuild(directory) || isOfEarlyStandby(directory)) throw fromEarlyBuild(`the data directory ${directory}`);
 }
 
 async function lock(directory: string): Promise<DirectoryLock> {
