@@ -11,6 +11,8 @@ import {
   ServerProcess,
   startEtcd,
   startPostgres,
+  startZooKeeper,
+  zooKeeperMissing,
 } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
@@ -198,6 +200,13 @@ async function soleNode(): Promise<readonly string[]> {
     "--shards",
     "3",
   ];
+}
+
+/** Makes f026acd publish a snapshot in its service, which it does within 2 s after 8 MiB of records. */
+async function causeSnapshot(old: Server): Promise<void> {
+  const line = `DEL ${Array.from({ length: 500 }, (_, at) => String(at).padEnd(500, "x")).join(" ")}`;
+  expect(await old.ask(Array<string>(36).fill(line))).toEqual(Array(36).fill([line.slice(0, 80), "0"]));
+  await sleep(5_000);
 }
 
 beforeAll(async () => {
@@ -402,3 +411,38 @@ test.for([
     expect(output).toMatch(/from a build before Quipu 1\.0\.0.*VERSION_TOO_NEW/);
   },
 );
+
+describe.each([
+  { engine: "etcd", missing: etcdMissing, begin: startEtcd },
+  { engine: "zookeeper", missing: zooKeeperMissing, begin: startZooKeeper },
+])("f026acd in $engine", ({ engine, missing, begin }) => {
+  test("the locations of a single server and of nodes without a cell are named as what they are", async ({ skip }) => {
+    skip(engine === "etcd", "the mark of an early prefix in etcd is not recognized yet");
+    skip(missing() !== undefined, missing());
+    const at = directories();
+    const service = await begin();
+    onTestFinished(() => service.stop());
+    const endpoints = ["--endpoints", service.endpoints.join(",")];
+    const single = await start("f026acd", at("single"));
+    const switched = ["engine", "switch", engine, ...endpoints, "--prefix", "/single", "--endpoint", single.endpoint];
+    await succeed(commandOf("f026acd"), switched);
+    const shared = await start("f026acd", at("shared"), [
+      "--engine",
+      engine,
+      ...endpoints,
+      "--engine-prefix",
+      "/shared",
+    ]);
+    const expectNamed = async (prefix: string): Promise<void> => {
+      const datastore = `${engine}://127.0.0.1:${service.ports[0]}/${prefix}?allow-data-loss=true`;
+      const words = ["start", "--datastore", datastore, "--init", "--resp-port", "0"];
+      const { output } = await run("timeout", ["60", quipuCommand, ...words]);
+      expect.soft(output).toMatch(/from a build before Quipu 1\.0\.0.*VERSION_TOO_NEW/);
+    };
+    await expectNamed("shared");
+    await expectNamed("single");
+    await causeSnapshot(single);
+    await expectNamed("single");
+    for (const old of [single, shared]) expect(await old.ask(["INCR visits"])).toEqual([["INCR visits", "1"]]);
+  });
+});

@@ -4,7 +4,7 @@
  * import.ts writes the root of a cluster that begins with data.
  */
 import { clusterText, fromEarlyBuild, type Frozen, QuipuError, requireSupported } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
+import { type ExternalService, isMetadataLog } from "@quipu/log";
 import { z } from "zod";
 import { SharedRegister } from "../metadata/shared-register.ts";
 
@@ -120,11 +120,13 @@ export async function newRoot(service: ExternalService, cluster: number, phase: 
 
 /** Resolves to the root, or to undefined if the datastore is empty. Rejects with LOG_CORRUPT if it has data and no root. */
 export async function findRoot(service: ExternalService): Promise<Root | undefined> {
-  const isUsed = (await service.listLogs()).length > 0 || (await service.blobs.list("")).length > 0;
+  const [logs, blobs] = [await service.listLogs(), await service.blobs.list("")];
   const found = await rootRegister(service).get();
-  if (found !== undefined || !isUsed) return found;
-  // Builds before 1.0.0 had this register instead of a root.
-  if ((await service.registers.get("owner")) !== undefined) throw fromEarlyBuild(service.description);
+  if (found !== undefined || logs.length + blobs.length === 0) return found;
+  // Builds before 1.0.0 had the register "owner" instead of a root. A single server had neither, and no log of metadata.
+  const isOfSingleServer = !logs.some(isMetadataLog) && blobs.every((name) => name.startsWith("single/"));
+  if (isOfSingleServer || (await service.registers.get("owner")) !== undefined)
+    throw fromEarlyBuild(service.description);
   const what = `${service.description} contains Quipu logs or checkpoints, but no "cluster" register: was it deleted?`;
   throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty location for a new cluster`);
 }
