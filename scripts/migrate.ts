@@ -9,7 +9,15 @@ import { invalidConfiguration } from "@quipu/core";
 import { commandOf, commits, loadBuild } from "./migrate/builds.ts";
 import { importInto, restoreOld } from "./migrate/commands.ts";
 import { NewDirectory } from "./migrate/new-directory.ts";
-import { commitOfBackups, commitOfDirectory, copyOfStandby, copyStopped, isDataDirectory } from "./migrate/old-data.ts";
+import {
+  commitOfBackups,
+  commitOfDirectory,
+  copyOfStandby,
+  copyStopped,
+  isDataDirectory,
+  restoredAtMsOf,
+} from "./migrate/old-data.ts";
+import { readSharedLog } from "./migrate/shared-log.ts";
 import { writeExport } from "./migrate/write-export.ts";
 
 const usage = `Usage: npm run migrate -- OLD NEW [options]
@@ -19,6 +27,7 @@ the data directory of a stopped server or standby, or a backup location. It is o
 
   --also DIR          the data directory of another node of the cluster; name each of them
   --export FILE       where to keep the complete export (default: NEW.jsonl)
+  --endpoints LIST    f026acd only: the etcd or ZooKeeper that nodes without a cell have shared
   --forget-http-keys  f026acd only: accept that a retry over HTTP is applied again
   --build COMMIT      instead of migrating, build that commit and print the path of its quipu
 
@@ -41,6 +50,7 @@ async function migrate(): Promise<void> {
     options: {
       ...restoreOptions,
       also: { type: "string", multiple: true },
+      endpoints: { type: "string" },
       export: { type: "string" },
       "forget-http-keys": { type: "boolean" },
       build: { type: "string" },
@@ -49,6 +59,7 @@ async function migrate(): Promise<void> {
   });
   const {
     also = [],
+    endpoints,
     export: exportTo,
     "forget-http-keys": forgetsHttpKeys = false,
     build: wanted,
@@ -72,9 +83,11 @@ async function migrate(): Promise<void> {
   const ofStandby = copyOfStandby(old);
   const from = ofStandby ?? old;
   const isBackup = !isDataDirectory(from);
+  if (endpoints !== undefined && (isBackup || also.length > 0))
+    throw invalidConfiguration("--endpoints takes the data directory of one node, and no --also");
   const commit = isBackup
     ? await commitOfBackups(from, ofRestore["key-file"], ofRestore.backup)
-    : commitOfDirectory(old);
+    : commitOfDirectory(old, endpoints !== undefined);
   const restoreWords = Object.entries(ofRestore).flatMap(([name, value]) =>
     [value].flat().map((each) => (each === true ? `--${name}` : `--${name}=${each}`)),
   );
@@ -102,14 +115,16 @@ async function migrate(): Promise<void> {
   if (isBackup) await restoreOld(commit, ["--from", from, "--data", copyOf(0), ...restoreWords]);
   const checks = isBackup ? [] : sources.map((source, at) => copyStopped(source, copyOf(at)));
   const directories = sources.map((_, at) => copyOf(at));
-  const restoredAtMs = isBackup ? Date.now() : 0;
-  const exported = await writeExport(build, { directories, file, forgetsHttpKeys, restoredAtMs });
+  const restoredAtMs = commit === "f026acd" ? 0 : restoredAtMsOf(isBackup ? copyOf(0) : old);
+  const sharedLog = endpoints === undefined ? undefined : await readSharedLog(build.code, copyOf(0), endpoints);
+  const exported = await writeExport(build, { directories, sharedLog, file, forgetsHttpKeys, restoredAtMs });
   const { notes, needsLogin } = exported;
   for (const copy of directories) rmSync(copy, { recursive: true });
   step = "import";
   await importInto(directory.data, file, exported);
   step = "check";
   for (const requireUnchanged of checks) requireUnchanged();
+  await sharedLog?.requireUnchanged();
   directory.complete();
   step = "done";
   if (notes.length > 0) console.log(`\nWhat differs:\n${notes.map((note) => `- ${note}`).join("\n")}`);

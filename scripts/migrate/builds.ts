@@ -88,6 +88,11 @@ const recipes: Readonly<Record<Commit, Recipe>> = {
       "server/node-log",
       "cluster/state-store",
       "cluster/cell/left-logs",
+      ...within("server/engines", "service-engines service-settings"),
+      ...within("cluster/snapshot", "repository install"),
+      ...within("log", "virtual-log/chain engines/external/batch"),
+      "log-etcd/client",
+      "log-zookeeper/client",
     ],
     patches: [
       ["counters/machine", "get logTimeMs() {", "get state() { return this.#state; } get logTimeMs() {"],

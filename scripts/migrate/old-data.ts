@@ -23,6 +23,16 @@ export interface OldIdentity {
   readonly cluster?: number;
   readonly cell?: number;
   readonly format?: number;
+  readonly state: string;
+  readonly attempt: number;
+  readonly startsAfter: number;
+}
+
+/** The service of nodes without a cell, and the id of their log. */
+export interface SharedHome {
+  readonly engine: string;
+  readonly prefix: string;
+  readonly log: string;
 }
 
 export function isDataDirectory(directory: string): boolean {
@@ -44,6 +54,22 @@ export function identityIn(directory: string): OldIdentity | undefined {
   return value === undefined ? undefined : (JSON.parse(value) as OldIdentity);
 }
 
+/** Throws if the directory is not that of a node which shares its log in a service. */
+export function sharedHomeIn(directory: string): SharedHome {
+  const value = registerIn(directory, "front");
+  if (value !== undefined) return JSON.parse(value) as SharedHome;
+  throw invalidConfiguration("--endpoints is only for nodes of f026acd that shared etcd or ZooKeeper without a cell");
+}
+
+/** Returns the time of the restore that has made a directory if no server has run on it since, and otherwise 0. */
+export function restoredAtMsOf(directory: string): number {
+  const identity = identityIn(directory);
+  // A recovery leaves a new identity too, but as a later attempt, and postpones nothing.
+  if (identity?.state !== "new" || identity.attempt > 0 || identity.startsAfter === 0) return 0;
+  // The identity is the last thing that a restore writes.
+  return Math.min(Date.now(), Math.floor(statSync(path.join(directory, "metadata", "metadata")).mtimeMs));
+}
+
 function registerIn(directory: string, name: string): string | undefined {
   const file = readFileSync(path.join(directory, "metadata", "metadata"));
   // After the header, each register is: u32 length | key | f64 version | u32 length | value.
@@ -56,17 +82,19 @@ function registerIn(directory: string, name: string): string | undefined {
   return undefined;
 }
 
-export function commitOfDirectory(directory: string): Commit {
+export function commitOfDirectory(directory: string, hasEndpoints: boolean = false): Commit {
   if (!isOfEarlyBuild(directory)) {
     const next = "Data of 1.0.0 or later needs no migration: run quipu start on it, which also reports any damage";
     throw invalidConfiguration(`${directory} is not an intact data directory of a build before 1.0.0. ${next}`);
   }
+  // Only its log shows whether such a node is from this build.
+  if (hasEndpoints) return "f026acd";
   const identity = identityIn(directory);
   if (identity === undefined && registerIn(directory, "chain/0") === undefined) {
     const what = `${directory} has no log: its node kept that in PostgreSQL, etcd or ZooKeeper, or has never served`;
     const next = "Stop the clients, create a backup with the old build, and migrate that";
     throw invalidConfiguration(
-      `${what}. ${next}. Commit f026acd has no backups, so such a node of it cannot be migrated`,
+      `${what}. ${next}. Commit f026acd has no backups: stop all its nodes, and add --endpoints LIST`,
     );
   }
   if (identity?.format !== undefined) return "5c64e61b";

@@ -233,8 +233,56 @@ export interface OldNode {
 /** A command or an operation. */
 export type OldCommand = { readonly type: string } & Readonly<Record<string, unknown>>;
 
+/** etcd or ZooKeeper, under one prefix. */
+export interface OldService {
+  readonly blobs: object;
+  readonly registers: {
+    get(key: string): Promise<{ readonly version: number; readonly value: Uint8Array } | undefined>;
+  };
+  openLog(name: string): Promise<{
+    head(): Promise<{ readonly firstBatch: number; readonly nextBatch: number; readonly tail: number }>;
+    read(from: number, bytesMax: number): Promise<readonly Uint8Array[]>;
+  }>;
+}
+
+type OldManifest = Readonly<Record<"totalBytes" | "chunkBytes" | "checksum", number>>;
+
+/** What f026acd reads a service with. */
+export interface OldServiceCode {
+  readServiceSettings(read: (name: string) => string | undefined): object;
+  readonly ServiceEngines: new (options: object) => {
+    service(engine: string): Promise<OldService>;
+    serviceOf(segment: object): Promise<OldService>;
+    close(): Promise<void>;
+  };
+  readonly EtcdClient: {
+    readonly prototype: {
+      call: (
+        kind: string,
+        path: string,
+        body: { readonly success?: readonly object[] | undefined },
+      ) => Promise<unknown>;
+    };
+  };
+  /** The client of ZooKeeper. */
+  readonly Client: { readonly prototype: Record<"transactSurely" | "createSurely", () => Promise<unknown>> };
+  readonly SnapshotRepository: new (options: object) => {
+    newest(atLeast: number): Promise<{ readonly id: string; readonly manifest: OldManifest } | undefined>;
+    chunk(id: string, manifest: OldManifest, offset: number): Promise<Uint8Array | undefined>;
+  };
+  loadSnapshot(snapshot: object, machine: OldMachine, options: object): Promise<void>;
+  decodeChain(
+    key: string,
+    version: number,
+    bytes: Uint8Array,
+  ): { readonly segments: readonly { readonly base: number; readonly parameters: string }[] };
+  checksumSeed(log: string): number;
+  decodeBatch(bytes: Uint8Array, seed: number): { readonly first: number; readonly records: readonly Uint8Array[] };
+  readRecordId(record: Uint8Array): object | undefined;
+}
+
 /** The exports of the modules that builds.ts lists. */
-export interface OldCode {
+export interface OldCode extends OldServiceCode {
   takeDataDirectory(directory: string): Promise<{ readonly store: object; release(): Promise<void> }>;
   nodePorts(warn: () => void): { readonly clock: object; openDisk(directory: string): object };
   readonly CryptoRandom: new () => object;

@@ -27,6 +27,7 @@ import { endOpenTransactions } from "./open-transactions.ts";
 import { systemEntry, withShards } from "./replay.ts";
 import { idsToday, repliesInTable, replyEntries, type StoredReply } from "./replies.ts";
 import { Requests } from "./requests.ts";
+import type { SharedLog } from "./shared-log.ts";
 
 export interface Exported {
   readonly shardCount: number;
@@ -39,6 +40,8 @@ export interface Exported {
 export interface ExportOptions {
   /** Copies of the data directories of all nodes. */
   readonly directories: readonly string[];
+  /** Has the state instead of the directories. */
+  readonly sharedLog: SharedLog | undefined;
   readonly file: string;
   readonly forgetsHttpKeys: boolean;
   /**
@@ -61,7 +64,7 @@ const bufferedMax = 1024 * 1024;
 
 export async function writeExport(
   build: OldBuild,
-  { directories, file, forgetsHttpKeys, restoredAtMs }: ExportOptions,
+  { directories, sharedLog, file, forgetsHttpKeys, restoredAtMs }: ExportOptions,
 ): Promise<Exported> {
   const requests = new Requests(build);
   const notes = new Notes();
@@ -103,8 +106,9 @@ export async function writeExport(
   try {
     for (const directory of directories)
       eachLoggedRecord(build.code, directory, (record) => requests.noteRecord(record));
+    for (const record of sharedLog?.records ?? []) requests.noteRecord(record);
     requests.joinPieces();
-    await withShards(build, directories, writeShards);
+    await (sharedLog === undefined ? withShards(build, directories, writeShards) : writeShards([sharedLog.shard]));
     writeText(dumpEnd);
     fsyncSync(descriptor);
   } finally {

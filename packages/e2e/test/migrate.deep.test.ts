@@ -1,12 +1,15 @@
 /** `npm run migrate` moves what the real builds before 1.0.0 have written. The first run builds them, which takes minutes. */
 import { execFile } from "node:child_process";
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import path from "node:path";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   etcdMissing,
   freePort,
   freePorts,
+  type LocalService,
   postgresMissing,
   ServerProcess,
   startEtcd,
@@ -17,7 +20,7 @@ import {
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { quipuCommand } from "quipudb/quipu-command";
-import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import { assert, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { footprintOf } from "./early-builds/footprint.ts";
 import { type Commit, commits, requestsOf } from "./early-builds/requests.ts";
 
@@ -183,6 +186,14 @@ async function expectRefusal(text: string, old: string, data: string, ...flags: 
   expect([existsSync(data), existsSync(`${data}.jsonl`)]).toEqual([false, false]);
 }
 
+/** Returns the time of an export, and how long an import lets the hold "cart" last. */
+function holdIn(file: string): { readonly atMs: number; readonly leftMs: number } {
+  const exported = readFileSync(file, "utf8");
+  const timeOf = (pattern: RegExp): number => Number(pattern.exec(exported)?.[1]);
+  const atMs = timeOf(/"atMs":(\d+)/);
+  return { atMs, leftMs: timeOf(/"type":"hold","key":"cart".*?"expiresAtMs":(\d+)/) - atMs };
+}
+
 function directories(): (name: string) => string {
   const directory = mkdtempSync(path.join(root, "case-"));
   return (name) => path.join(directory, name);
@@ -295,11 +306,24 @@ describe.each(commits)("%s", (commit) => {
     await expectRefusal("--key-file", at("backups"), at("new"));
     expect(await migrate([at("backups")], at("new"), "--key-file", at("key"))).toMatch(/invoice\s+41\s+1,?041/);
     // A hold gets the time that it had left, whatever the age of the backup.
-    const exported = readFileSync(at("new.jsonl"), "utf8");
-    const timeOf = (pattern: RegExp): number => Number(pattern.exec(exported)?.[1]);
-    const leftMs = timeOf(/"type":"hold","key":"cart".*?"expiresAtMs":(\d+)/) - timeOf(/"atMs":(\d+)/);
-    expect(leftMs).toBeLessThanOrEqual(6_000_000);
+    expect(holdIn(at("new.jsonl")).leftMs).toBeLessThanOrEqual(6_000_000);
     await check(at("new"), () => true);
+  });
+
+  test.runIf(commit !== "f026acd")("a directory that was restored and never started", async () => {
+    const at = directories();
+    const old = await start(commit, at("old"));
+    await old.ask(["SET stock 5", "Q.HOLD cart 6000000 ADD stock -2"]);
+    await succeed(commandOf(commit), ["backup", "create", "--to", at("backups"), "--endpoint", old.endpoint]);
+    await old.process.stop("SIGKILL");
+    await sleep(5_000);
+    await succeed(commandOf(commit), ["restore", "--from", at("backups"), "--data", at("restored")]);
+    const restoredByMs = Date.now();
+    await migrate([at("restored")], at("new"));
+    // The hold neither gains the time before the restore, nor loses the time after it.
+    const { atMs, leftMs } = holdIn(at("new.jsonl"));
+    expect(leftMs).toBeLessThanOrEqual(6_000_000);
+    expect(atMs).toBeLessThanOrEqual(restoredByMs);
   });
 
   test.runIf(commit !== "f026acd")("a server whose shards have split and, where that exists, merged", async () => {
@@ -445,4 +469,62 @@ describe.each([
     await expectNamed("single");
     for (const old of [single, shared]) expect(await old.ask(["INCR visits"])).toEqual([["INCR visits", "1"]]);
   });
+
+  test("killed nodes without a cell move from the snapshot and the log in the service", async ({ skip }) => {
+    skip(missing() !== undefined, missing());
+    const at = directories();
+    const [service, empty] = [await begin(), await begin()];
+    onTestFinished(async () => void (await Promise.all([service.stop(), empty.stop()])));
+    const endpoints = ["--endpoints", service.endpoints.join(",")];
+    const flags = ["--engine", engine, ...endpoints, "--engine-prefix", "/shared"];
+    const behind = await start("f026acd", at("behind"), flags);
+    await behind.process.stop("SIGTERM");
+    const old = await start("f026acd", at("old"), flags);
+    await old.ask(["Q.ONCE early INCR paid", "SET kept 7 EX 9000"]);
+    await causeSnapshot(old);
+    const switched = ["engine", "switch", engine, ...endpoints, "--prefix", "/other", "--endpoint", old.endpoint];
+    await succeed(commandOf("f026acd"), switched);
+    await old.ask(["Q.ONCE late INCR paid"]);
+    await old.process.stop("SIGKILL");
+
+    await expectRefusal("--endpoints LIST", at("behind"), at("new"));
+    const before = await Promise.all([service, empty].map(contentsOf));
+    await expectRefusal("lacks this node's log", at("behind"), at("new"), "--endpoints", empty.endpoints.join(","));
+    await migrate([at("behind")], at("new"), ...endpoints);
+    expect(await Promise.all([service, empty].map(contentsOf))).toEqual(before);
+    const today = await start("today", at("new"));
+    const replies = await today.ask(["Q.ONCE early INCR paid", "Q.ONCE late INCR paid", "MGET paid kept"]);
+    expect(replies.map(([, reply]) => reply)).toEqual(["1", "2", ["2", "7"]]);
+  });
+
+  test.runIf(engine === "etcd")("a running node, an outdated copy and a later build are refused", async ({ skip }) => {
+    skip(missing() !== undefined, missing());
+    const at = directories();
+    const service = await begin();
+    onTestFinished(() => service.stop());
+    const endpoints = ["--endpoints", service.endpoints.join(",")];
+    const flags = ["--engine", engine, ...endpoints];
+    const [stopped, running] = [await start("f026acd", at("old"), flags), await start("f026acd", at("other"), flags)];
+    const copy = await startEtcd({ copyOf: service.endpoints[0] });
+    onTestFinished(() => copy.stop());
+    await stopped.ask(["INCR visits"]);
+    await stopped.process.stop("SIGTERM");
+    await expectRefusal("has later changes", at("old"), at("new"), "--endpoints", copy.endpoints.join(","));
+    const writes = setInterval(() => void running.ask(["INCR visits"]), 200);
+    await expectRefusal("Stop all nodes", at("old"), at("new"), ...endpoints).finally(() => clearInterval(writes));
+    const later = await start("26efaf5e", at("later"), [...flags, "--engine-prefix", "/later"]);
+    await later.process.stop("SIGTERM");
+    await expectRefusal("not from commit f026acd", at("later"), at("new"), ...endpoints);
+  });
+
+  /** Resolves to the revision of etcd, or the number of ZooKeeper's nodes. */
+  async function contentsOf({ endpoints, ports }: LocalService): Promise<readonly string[]> {
+    const reply =
+      engine === "etcd"
+        ? await (await fetch(`${endpoints[0]}/v3/maintenance/status`, { method: "POST", body: "{}" })).text()
+        : await text(connect(ports[0] as number, "127.0.0.1").end("srvr"));
+    const found = reply.match(/"revision":"\d+"|Node count: \d+/g);
+    assert(found !== null, reply);
+    return found;
+  }
 });
