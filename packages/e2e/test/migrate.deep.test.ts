@@ -441,7 +441,6 @@ describe.each([
   { engine: "zookeeper", missing: zooKeeperMissing, begin: startZooKeeper },
 ])("f026acd in $engine", ({ engine, missing, begin }) => {
   test("the locations of a single server and of nodes without a cell are named as what they are", async ({ skip }) => {
-    skip(engine === "etcd", "the mark of an early prefix in etcd is not recognized yet");
     skip(missing() !== undefined, missing());
     const at = directories();
     const service = await begin();

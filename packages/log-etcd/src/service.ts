@@ -1,6 +1,6 @@
 /** Logs, registers and blobs on etcd, under one key prefix. */
 import { crc32 } from "node:zlib";
-import { onceUnlessFailed, QuipuError, requireSupported } from "@quipu/core";
+import { fromEarlyBuild, onceUnlessFailed, QuipuError, requireSupported } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, ServiceSite, MetadataStore } from "@quipu/log";
 import { EtcdClient } from "./client.ts";
 import { checkHead, EtcdLog, headNote } from "./log.ts";
@@ -9,6 +9,7 @@ import {
   bytesOf,
   endOfPrefix,
   isAbsent,
+  isNote,
   isUnchanged,
   keyOf,
   type KeyValue,
@@ -159,6 +160,7 @@ export class EtcdService implements ExternalService {
     // A full etcd refuses a transaction that could write, even if its condition fails.
     const { kvs } = await this.#client.call<RangeReply>("read", "/v3/kv/range", range(key));
     const mark = kvs?.find((pair) => keyOf(pair) === key) ?? (await this.#setMark(key));
+    if (mark !== undefined && isNote("cell", bytesOf(mark))) throw fromEarlyBuild(this.description);
     if (mark !== undefined) readNote(key, "cluster", bytesOf(mark));
     await this.#quota.poll();
     this.#upkeep.start();
