@@ -324,7 +324,9 @@ export class Batch {
 
   /** Forgets a caller whose operation has to stay, because retries must have the same bytes. */
   depart(reject: Reject): void {
-    this.#rejects[this.#rejects.indexOf(reject)] = departed;
+    const index = this.#rejects.indexOf(reject);
+    invariant(index >= 0, "a call leaves a batch that does not have it");
+    this.#rejects[index] = departed;
     this.#departures++;
   }
 

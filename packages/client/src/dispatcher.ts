@@ -167,9 +167,11 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   #startSharedTimer(batch: Batch, timeoutMs: number): void {
     const end = (): void => {
-      for (const part of [...batch.parts])
-        for (const { reject, limit } of part.callsTimedBy(timeoutMs))
-          this.#reachLimit(part, reject, limit, { type: "timeout", timeoutMs });
+      const ending: Ending = { type: "timeout", timeoutMs };
+      const notices = [...batch.parts].flatMap((part) =>
+        part.callsTimedBy(timeoutMs).map(({ reject, limit }) => this.#reachLimit(part, reject, limit, ending)),
+      );
+      for (const tell of notices) tell();
     };
     batch.setSharedTimer(timeoutMs, this.#options.ports.clock.setTimer(timeoutMs, end));
   }
@@ -179,16 +181,22 @@ export class Dispatcher implements AttemptOwner, Lane {
     const stop = watchLimit(this.#options.ports.clock, timeoutMs - passedMs, limit.signal, (ending) => {
       const part = batch.partOf(reject);
       invariant(part !== undefined, "the timer of a call has outlived its batch");
-      this.#reachLimit(part, reject, limit, ending.type === "timeout" ? { ...ending, timeoutMs } : ending);
+      this.#reachLimit(part, reject, limit, ending.type === "timeout" ? { ...ending, timeoutMs } : ending)();
     });
     batch.setTimer(reject, stop);
   }
 
-  #reachLimit(batch: Batch, reject: Reject, limit: Limit | undefined, ending: Ending): void {
-    if (limit?.onDoubt === undefined || !batch.isUnknown) return this.#giveUp(batch, reject, ending);
+  /**
+   * Returns the function that tells the caller. A caller may make its next call at once, which can send or divide the
+   * batch, so call it only when all calls that are due have left.
+   */
+  #reachLimit(batch: Batch, reject: Reject, limit: Limit | undefined, ending: Ending): () => void {
+    const onDoubt = limit?.onDoubt;
+    if (onDoubt === undefined || !batch.isUnknown) return this.#giveUp(batch, reject, ending);
     batch.persist(reject);
     this.#startTimer(batch, reject, patiently, Math.max(this.#options.requestTimeoutMs || Infinity, patienceMs));
-    limit.onDoubt(endingError(ending, "unknown", this.trouble(batch)));
+    const error = endingError(ending, "unknown", this.trouble(batch));
+    return () => onDoubt(error);
   }
 
   /** Called when a link was lost and its attempts have been notified. Another link may be available. */
@@ -561,11 +569,13 @@ export class Dispatcher implements AttemptOwner, Lane {
     const { requestTimeoutMs } = this.#options;
     const ending: Ending = { type: "timeout", timeoutMs: requestTimeoutMs };
     if (batch.hasLimits) {
+      const notices: (() => void)[] = [];
       for (const { reject, limit } of batch.untimed) {
         if (limit?.isPatient === true && requestTimeoutMs < patienceMs)
           this.#startTimer(batch, reject, limit, patienceMs, requestTimeoutMs);
-        else this.#reachLimit(batch, reject, limit, ending);
+        else notices.push(this.#reachLimit(batch, reject, limit, ending));
       }
+      for (const tell of notices) tell();
       return;
     }
     const { code, message, cause } = endingError(ending, batch.isUnknown ? "unknown" : "definite", this.trouble(batch));
@@ -575,7 +585,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   }
 
   /** Fails one call of a batch. Unless it may have been applied, it is never sent. The batch ends with its last caller. */
-  #giveUp(batch: Batch, reject: Reject, ending: Ending): void {
+  #giveUp(batch: Batch, reject: Reject, ending: Ending): () => void {
     const error = endingError(ending, batch.outcomeOf(reject), this.trouble(batch));
     this.#queue.seal(batch);
     if (batch.isUnknown) batch.depart(reject);
@@ -589,7 +599,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       this.#onAbandon(batch);
       this.#fail(batch, error.code, error.message);
     }
-    reject(error);
+    return () => reject(error);
   }
 
   #fail(batch: Batch, code: ErrorCode, message: string, cause?: QuipuError): void {

@@ -3,7 +3,7 @@ import { SeededRandom } from "@quipu/core";
 import { connect, type Pass, type QuipuError } from "quipudb-client";
 import type { SocketEvents } from "quipudb-client/internal";
 import { VirtualClock } from "quipudb-client/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 
 const allowed = "*4\r\n+ALLOWED\r\n+pro\r\n:0\r\n_\r\n";
 
@@ -17,7 +17,7 @@ async function setUp() {
     clock.endOfTurn(() => events.opened());
     const write = (bytes: Uint8Array): void => {
       const text = Buffer.from(bytes).toString();
-      if (text.includes("HELLO")) clock.endOfTurn(() => reply(`${server.hello}+\r\n`));
+      if (text.includes("HELLO")) clock.endOfTurn(() => server.hello && reply(`${server.hello}+\r\n`));
       else if (text.includes("Q.SESSION")) clock.endOfTurn(() => reply("*2\r\n+session\r\n:1700000600000\r\n"));
       else server.writes.push([...text.matchAll(/\{(\w+)\}|CANCEL/g)].map(([all, name]) => name ?? all).join(" "));
     };
@@ -59,6 +59,26 @@ test("a connection that ends between two replies repeats the rest, and an error 
   await clock.pass(1);
   expect(results).toEqual({ a: 200, b: 200, c: "INVALID_ARGUMENT unknown" });
   expect(server.writes).toEqual(["a b c", "b c", "c CANCEL"]);
+});
+
+test("admissions that time out together are not sent again, although their cancellations make the client send", async () => {
+  const { clock, server, reply, results, admit } = await setUp();
+  const timers = vi.spyOn(clock, "setTimer");
+  for (const customer of "ab") admit(customer);
+  const timeOut = timers.mock.calls.find(([delayMs]) => delayMs === 1_000)?.[1];
+  await clock.pass(1);
+  server.hello = "";
+  server.socket?.closed(undefined);
+  await clock.pass(200);
+  server.writes.length = 0;
+  // As after a pause of the process, the new connection and the time-out come in one turn.
+  reply("+OK\r\n+\r\n");
+  // So many calls are sent before the turn ends, as soon as another one joins them.
+  for (let count = 0; count < 32; count++) admit("other");
+  timeOut?.();
+  await clock.pass(1);
+  expect(results).toEqual({ a: 503, b: 503 });
+  expect(server.writes.join(" ").replaceAll("other ", "")).toBe("a CANCEL b CANCEL");
 });
 
 test("a token that is no longer accepted is an error, not an outage that allows everything", async () => {
