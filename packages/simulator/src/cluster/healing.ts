@@ -72,6 +72,8 @@ const overdueMsMax = 1_000;
 const evictionMsMax = 30_000;
 /** The rest of the healing waits until a full node has got room. */
 const fullMsMax = 21_000;
+/** Nodes leave one at a time, and the planner waits ten seconds before each merge. So each of these gets this much time. */
+const shrinkStepMs = 12_000;
 const lookEveryUs = 50_000;
 
 type Step = "resolving" | "quiet" | "stopping" | "restarting" | "sick" | "done";
@@ -81,6 +83,8 @@ export class Healing {
   #step: Step = "resolving";
   #sinceUs = 0;
   #hasDamaged = false;
+  /** The {@link #size} when the healing began, and the least since. A cluster that splits and merges in turns gains no time. */
+  #sizes = { first: 0, least: 0 };
   #hasDamagedLogs = false;
   /** True if the cluster was converged after the last quiet time. A single node then trusts its clock. */
   #wasQuiet = false;
@@ -106,10 +110,18 @@ export class Healing {
     return this.#options.swarm.nodes === 1 ? quietAloneMs : quietMs;
   }
 
+  /** The number of nodes and shards. */
+  get #size(): number {
+    const { hosts, histories, chains } = this.#options;
+    const shards = histories.filter((_, shard) => !chains.placements.hasEnded(shard));
+    return hosts.filter(({ hasLeft }) => !hasLeft).length + shards.length;
+  }
+
   begin(): void {
     const { scheduler, network, service, swarm, hosts, random, note } = this.#options;
     note("healing");
     this.#sinceUs = scheduler.nowUs;
+    this.#sizes = { first: this.#size, least: this.#size };
     network.heal();
     service?.heal();
     if (swarm.minorityStaysDead) this.#retireMinority();
@@ -134,7 +146,8 @@ export class Healing {
     // A node is evicted late if it has just refuted a suspicion, or after an outage of the datastore.
     const evictionsMs = swarm.isInDatastore ? (2 * evictionMsMax * swarm.membershipPercent) / 100 : 0;
     const fullMs = swarm.minorityStaysFull ? fullMsMax : 0;
-    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs + fullMs) * 1000) return;
+    const shrinkMs = (this.#sizes.first - this.#sizes.least) * shrinkStepMs;
+    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs + fullMs + shrinkMs) * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
     if (hosts.some((host) => host.repairOnlyCopy())) {
       this.#sinceUs = scheduler.nowUs;
@@ -188,6 +201,7 @@ export class Healing {
   #look(): void {
     if (this.#step === "done") return;
     const { guard, scheduler } = this.#options;
+    this.#sizes.least = Math.min(this.#sizes.least, this.#size);
     this.#cutOneLink();
     guard(() => this.#advance());
     scheduler.schedule(lookEveryUs, undefined, () => this.#look());
