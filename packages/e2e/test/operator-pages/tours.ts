@@ -33,6 +33,7 @@ export const notRun: readonly (readonly [page: string, text: string, reason: str
   ["monitoring.md", "tracing.mjs", "needs an exporter and a collector; traces.deep.test.ts loads an SDK this way"],
   ["recovery.md", "quipu shards recover", "needs a lost shard; cluster-lost-shard.deep.test.ts recovers one"],
   ["upgrades.md", "systemctl stop", "needs systemd and a second version; upgrade.deep.test.ts upgrades real builds"],
+  ["upgrades.md", "npm run migrate", "needs the data of an early build; migrate.deep.test.ts makes it"],
 ];
 
 export function blocksToRun(page: string): readonly Block[] {
