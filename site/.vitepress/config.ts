@@ -53,6 +53,14 @@ export default defineConfig({
       {},
       "html:root { --vp-layout-max-width: 1600px; --vp-code-font-size: 0.8125em } #app .content-container { max-width: 860px }",
     ],
+    // Keeps a figure and its range on one line, and a short flag from breaking at its hyphens.
+    [
+      "style",
+      {},
+      "@media (min-width: 960px) { td[style*='right'] { white-space: nowrap } } td > code { display: inline-block; line-height: 1.3 }",
+    ],
+    // Otherwise browsers ask for /favicon.ico, which doesn't exist.
+    ["link", { rel: "icon", href: "data:," }],
   ],
   srcDir: root,
   srcExclude: ["release/**", "data/**", ...files.filter((file) => file.endsWith(".md") && !pages.includes(file))],
