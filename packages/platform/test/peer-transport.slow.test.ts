@@ -133,6 +133,17 @@ describe("refused nodes get a reason", () => {
     expect(n1.status("n9")?.problemKind).toBe("absent");
   });
 
+  test("a dead node at the address of a living one doesn't cost the link to that one", async () => {
+    const { n1, n2 } = await pair();
+    n1.transport.setPeers(new Map(["n2", "dead"].map((name) => [name, addressOf(n2)])));
+    await until(() => /n2 answers at the address of dead/.test(n1.status("dead")?.problem ?? ""));
+    expect(n1.status("dead")?.problemKind).toBe("absent");
+    // Both directions still work after the time in which a replaced connection is closed.
+    await new Promise((resolve) => setTimeout(resolve, 4_000));
+    expect([n1, n2].flatMap(({ lines }) => lines.filter(({ text }) => text.includes("lost the link")))).toEqual([]);
+    expect([n1.ups, n2.ups]).toEqual([1, 1]);
+  });
+
   test("a second running process with the same name", async () => {
     const { n1, n2 } = await pair();
     const second = await startNode("n2");

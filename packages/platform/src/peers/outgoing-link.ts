@@ -11,6 +11,8 @@ import { bindingOf, dialPeer } from "./tls.ts";
 
 export interface OutgoingOwner extends LinkContext {
   readonly random: { below(limit: number): number };
+  /** True if this node has an outgoing link for that name. */
+  dials(name: string): boolean;
   outgoingChanged(link: OutgoingLink, isReachable: boolean): void;
   /** Called once after each loss of the link, if the port of the other node refuses connections. */
   onDown(member: number): void;
@@ -187,7 +189,11 @@ export class OutgoingLink {
     const hello = attempt.hello === undefined ? decodeHello(payload) : undefined;
     if (hello === undefined) return connection.refuse("sent an invalid hello, or a second one");
     attempt.hello = hello;
-    if (!this.#isExpected(hello)) attempt.problemKind = "absent";
+    if (!this.#isExpected(hello)) {
+      attempt.problemKind = "absent";
+      // It would take a proof for a reconnection, and give up the link that works. A joining node does need the proof.
+      if (this.#owner.dials(hello.name)) return connection.refuse(this.#otherNodeText(hello));
+    }
     const problem = versionProblem(own, hello);
     // The other node finds the same mismatch; it does not matter which one closes first.
     if (problem !== undefined) return reject(attempt, problem);
@@ -199,6 +205,10 @@ export class OutgoingLink {
 
   #isExpected({ name }: LinkHello): boolean {
     return name === this.name || this.#owner.acceptsAnyName;
+  }
+
+  #otherNodeText({ name }: LinkHello): string {
+    return `${name} answers at the address of ${this.name}`;
   }
 
   #onProof(attempt: Attempt, payload: Uint8Array): void {
@@ -213,8 +223,7 @@ export class OutgoingLink {
     const { hello, connection, own } = attempt;
     if (hello === undefined || !attempt.isProven) return connection.refuse("sent a welcome before a proof");
     const refusal =
-      this.#owner.refusalOf(own, hello) ??
-      (this.#isExpected(hello) ? undefined : `${hello.name} answers at the address of ${this.name}`);
+      this.#owner.refusalOf(own, hello) ?? (this.#isExpected(hello) ? undefined : this.#otherNodeText(hello));
     if (refusal !== undefined) return connection.refuse(refusal);
     connection.open(this.#owner.trafficOf(this.name), isDuplex(own, hello));
     const replaced = this.#retiring?.attempt;

@@ -296,6 +296,7 @@ export class PeerTransport implements PeerLinks {
         const link = this.#outgoing.get(name);
         return (link?.hello?.process === process ? link.connection?.heardMs : undefined) ?? -Infinity;
       },
+      dials: (name) => this.#outgoing.has(name),
       outgoingChanged: (link, isReachable) => {
         this.#findPairs();
         onReachable?.(link.name, isReachable);
