@@ -45,7 +45,9 @@ test("V8 obeys: objects that survive while the program loads do not enlarge the 
       console.log(String(kept.length && spaces.find((space) => space.space_name === "new_space").space_size));`;
     return Number(execFileSync(process.execPath, [...flags, "--input-type=module", "-e", program]).toString());
   };
-  expect(youngBytesWith("--heap-growing-percent=200")).toBeLessThanOrEqual(youngBytesWith() / 4);
+  expect(youngBytesWith("--heap-growing-percent=200")).toBeLessThanOrEqual(4 * mebibyte);
+  // How far it grows otherwise depends on the version of V8, and on its timing.
+  expect(youngBytesWith()).toBeGreaterThan(4 * mebibyte);
 });
 
 test("it also obeys after the start of a thread, which resets the flag", () => {
