@@ -79,6 +79,8 @@ test.each(Array.from({ length: effort(20) }, (_, run) => testSeed("shard recover
   const keys = [..."abcdef"].map((name, at) => cluster.keyOf(at === 0 ? 2 : 1, `invoice ${name}`));
   const list = { version: 1, rules: [{ database: 0, prefix: bytesOf("invoice"), onlyUp: true }] };
   for (const shard of [0, 1, 2]) await write(cluster, 1, shard, { type: "adoptRules", database: null, list });
+  // A server completes the change by itself. Until then, no shard freezes for a merge.
+  for (const shard of [0, 1, 2]) await write(cluster, 1, shard, { type: "settleWindows", database: null, version: 1 });
   for (const key of keys) await cluster.count(1, key);
   const clients = new Clients(cluster, random, keys);
   await cluster.run(200);
@@ -91,6 +93,8 @@ test.each(Array.from({ length: effort(20) }, (_, run) => testSeed("shard recover
   await cluster.run(4_000);
 
   const isRecovered = await recoverAll(cluster, random);
+  // A server's coordinator ends the transactions of its replicas, for which a merge waits. Node 3 has the recovered one.
+  const onThree = new ClusterHandler({ node: cluster.host(3).up, clock: cluster.clock, random, protocol: "two" });
   await cluster.result(Promise.all([4, 5].map((node) => cluster.start(node))));
   const counts = new Map([...clients.numbers].map(([key, { length }]) => [key, length]));
   await cluster.until(() => [...clients.numbers].every(([key, { length }]) => length > (counts.get(key) ?? 0) + 1));
@@ -98,6 +102,7 @@ test.each(Array.from({ length: effort(20) }, (_, run) => testSeed("shard recover
   for (const numbers of clients.numbers.values()) expect(numbers).toEqual([...new Set(numbers)].sort((a, b) => a - b));
   const { up } = cluster.host(1);
   await cluster.until(() => up.topology?.map?.merges.length === 0 && up.topology.map.splits.length === 0);
+  onThree.close();
   const shards = isRecovered ? (up.topology?.map?.shards.slice(1) ?? []) : [];
   for (const shard of shards) {
     await cluster.place(shard, [1, 4, 5]);
