@@ -43,7 +43,7 @@ test("clients of every node reach every key, also while shards move", { timeout:
     directory: temporaryDirectory(),
     nodes: 4,
     startTimeoutMs,
-    extraArguments: ["--shards", "4", "--log-level", "error"],
+    extraArguments: ["--shards", "4", "--log-level", "error", "--peer-bind", "127.0.0.1"],
     // Spellings of 127.0.0.1 that Quipu takes for different machines: 127.01, 127.001 and so on.
     addressSeenBy: (_viewer, target, port) => `127.${"0".repeat(Number(target.slice(1)))}1:${port}`,
   });
