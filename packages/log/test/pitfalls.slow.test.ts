@@ -150,8 +150,8 @@ describe("etcd 14685 (defragmentation), 17780 (compaction): upkeep that a crash 
         // Cover the work that follows an acknowledgement: the rewrite, and files that are removed or prepared.
         const endMs = cluster.nowMs + 2_000;
         await cluster.until(() => cluster.nowMs >= endMs || !isPowered);
-        // The last round must be one that trims.
-        isOver = isPowered && operations % 6 === 0;
+        // The last round keeps its power, and follows one in which a trim has reached the disk.
+        isOver = isPowered && start.index > 0;
         if (isOver) expect(wal.pinningGroups()).not.toContain(1);
         rounds++;
         disk.fault = undefined;
