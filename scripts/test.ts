@@ -91,7 +91,9 @@ async function runTests(options: Run, reportFile: string, isFirst: boolean): Pro
   const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
   // On a terminal, two runs would draw their progress over each other.
   const stdout = isFirst ? "inherit" : "pipe";
-  const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
+  // A run in the background gets only the processor time that the others leave, so the usual timeouts don't apply.
+  const patience = isInBackground ? ["--testTimeout=1800000"] : [];
+  const run = spawn(tool("vitest"), ["run", ...workers, ...patience, ...reporters, ...args], {
     cwd: root,
     env: { ...process.env, ...(effort && { TEST_EFFORT: effort }), ...(searchPath && { PATH: searchPath }) },
     stdio: ["inherit", stdout, "inherit"],
@@ -142,8 +144,7 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   const quick = ["--project=quick", "--project=isolated"];
   if (args.length > 0) return [[{ args }]];
   if (depth === "--all") {
-    // These get only the processor time that the others leave, so their usual timeouts don't apply.
-    const others = ["--project=simulations", "--project=slow", ...quick, "--testTimeout=1800000"];
+    const others = ["--project=simulations", "--project=slow", ...quick];
     return [[{ args: ["--project=processes"] }, { args: others, isInBackground: true }]];
   }
   if (depth === "--quick") return [[{ args: quick }]];
