@@ -130,8 +130,11 @@ export class Restores {
 
   /** Exports a backup as `quipu export` does, imports it into a new node, and audits the bank there. */
   async #export({ id, files, least, most }: MadeBackup, bank: BankWorkload): Promise<void> {
-    const { effects, workloads } = this.#options;
-    const machine = new SpareMachine(this.#options, this.#random);
+    const { effects, workloads, swarm } = this.#options;
+    // The entries of a slot are one command, which the tiny frames of some runs can't hold.
+    const frameBytesMax = Math.max(swarm.frameBytesMax, 256 * 1024);
+    const roomy = { ...swarm, frameBytesMax, segmentBytes: Math.max(swarm.segmentBytes, 3 * frameBytesMax) };
+    const machine = new SpareMachine({ ...this.#options, swarm: roomy }, this.#random);
     const backup = await new BackupFiles(locationOn(files, machine)).open(id);
     const entries: ExportedEntry[] = [];
     let shared: Parameters<typeof importOperations>[0] = { rules: [], scripts: [], shared: [] };
