@@ -171,7 +171,9 @@ export class WholeNode implements NodeUnderTest {
         return opened.transactions;
       },
     };
-    if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.adminPort);
+    // These change the rules as an operator does.
+    if (swarm.workloads.some((name) => name === "quotas" || name === "passes" || name === "leases"))
+      this.#stopKeepingRules = keepRules(this.adminPort);
     const inDatastore = member.datastore && member.archiving;
     const options = { ...this.#options, archive: archive && { ...archive, node: member.node, inDatastore } };
     this.#copies = new NodeCopies(options, this, gate, () => node.leads(0));
