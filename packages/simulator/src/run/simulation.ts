@@ -624,7 +624,8 @@ export class ClusterSimulation {
   #checkState(host: ClusterHost, shard: number): void {
     const machine = host.process?.machines[shard];
     // A damaged block has stopped a failed machine in the middle of a record. Any other failure has ended the run.
-    if (machine !== undefined && machine.failure === undefined && !this.#isBlind)
+    // A discarded one has given up its keys for a snapshot, and refuses reads.
+    if (machine !== undefined && machine.failure === undefined && !machine.isDiscarded && !this.#isBlind)
       this.#histories[shard]?.checkState(machine);
   }
 
