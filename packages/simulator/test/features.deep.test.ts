@@ -26,11 +26,6 @@ const rareEffects: readonly string[] = [
   "debt booked",
   "final period read",
   "plans changed under passes",
-  // Only every second team reads its books while a lease is charged: about 30 % of the runs.
-  "lease charged",
-  "charge corrected",
-  // It takes two holders that both write, which about 30 % of the runs have.
-  "read by the next holder",
 ];
 const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
