@@ -68,7 +68,7 @@ test(
     writeFileSync(secret, randomBytes(32).toString("hex"), { mode: 0o600 });
     const [first, second] = (await freePorts(2)) as [number, number];
     const prepare = async (name: string, ...words: readonly string[]): Promise<ChildServer> => {
-      const extraArguments = ["--cluster-secret-file", secret, "--peer-bind", "127.0.0.1", ...words];
+      const extraArguments = ["--cluster-secret-file", secret, ...words];
       const server = await ChildServer.prepare({
         dataDirectory: path.join(root, name),
         startTimeoutMs,

@@ -1,5 +1,6 @@
 /** What a node may expose to other machines, by its settings and its cluster's feature level. */
 import path from "node:path";
+import { createFirstNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { silentLog } from "@quipu/platform/process/log";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
@@ -78,6 +79,12 @@ test("a datastore that loses data is refused even with --insecure, except in an 
   for (const level of [undefined, 3]) expect(() => lossy().admit(level)).toThrow("it is lossy");
   const old = lossy();
   expect([old.admit(2), old.risk]).toEqual([undefined, "it is lossy"]);
+});
+
+test("a directory whose first start was cut short does not count as one in an unfinished upgrade", async () => {
+  const directory = path.join(root, "cut short");
+  await createFirstNode(directory);
+  await expect(openNodeIn(directory, { bind: "0.0.0.0" })).rejects.toMatchObject({ code: "PUBLIC_BIND_REFUSED" });
 });
 
 test("a new server that is exposed does not start", async () => {

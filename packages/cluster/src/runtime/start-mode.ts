@@ -104,7 +104,7 @@ export class StartMode {
     if (this.#options.cluster === undefined && this.#options.exposure?.risk === undefined) return;
     this.#directory = await readKnownDirectory(disk);
     const { identity, cluster: known } = this.#directory;
-    this.#admitted = this.#admit(identity && (identity.featureLevel ?? featureLevelMin), known?.nodes);
+    this.#admitted = this.#admit(identity?.featureLevel, known?.nodes);
     if (this.#admitted === undefined) return;
     const own = this.#ownSettings(this.#admitted);
     if (own !== undefined) await this.#open(this.#admitted, own);
