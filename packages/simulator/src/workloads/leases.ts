@@ -188,9 +188,11 @@ export class LeaseWorkload implements MixedWorkload {
     victim.process.pause();
     await asker.insist({ type: "setPlan", ...named(`${team.prefix}{${second.name}}`), plan: bytesOf("blocked") });
     second.blockedAtUs = nowUs();
-    const untilUs = nowUs() + 1_000 * leaseMs + random.below(2) * patienceUs;
+    // Some victims wake just as their leases lapse. A read of the books would let the lapse win that race.
+    const isRacing = random.chance(1, 4);
+    const untilUs = nowUs() + 1_000 * leaseMs + (isRacing ? 0 : patienceUs);
     while (nowUs() < untilUs) await asker.pause(Math.min(untilUs - nowUs() + burstUsMax, refusedUsMax));
-    if (random.chance(1, 2)) {
+    if (!isRacing) {
       const { periods } = statementOf(await readUntilAnswered(this.#options, readOf(team, first)));
       first.wasCharged = [...periods.values()].some(({ unconfirmed }) => unconfirmed > 0);
       if (first.wasCharged) effects.count("lease charged");

@@ -45,11 +45,13 @@ export class LockWorkload implements MixedWorkload {
   readonly #given: readonly Set<number>[] = Array.from({ length: lockCount }, () => new Set());
   /** A random part of all keys, so that they lie on other shards in each run. */
   readonly #salt: number;
+  #lock: number;
   #requests = 0;
 
   constructor({ asker, random, effects, isOver }: WorkloadOptions) {
     this.#effects = effects;
     this.#salt = random.below(1_000);
+    this.#lock = random.below(lockCount);
     this.#asker = asker;
     this.#random = random;
     this.#isOver = isOver;
@@ -57,11 +59,13 @@ export class LockWorkload implements MixedWorkload {
 
   async step(): Promise<void> {
     const leaseMs = leaseMsMin * (1 + this.#random.below(4));
-    const held = await this.#take(this.#random.below(lockCount), leaseMs);
+    // A run has time for only a few turns, so most ask for the lock of the previous one.
+    if (this.#random.chance(1, 4)) this.#lock = (this.#lock + 1) % lockCount;
+    const held = await this.#take(this.#lock, leaseMs);
     if (held === undefined) return;
     // Some are paused for longer than they have the lock.
     if (this.#random.chance(1, 5)) await this.#asker.pause(4_000 * leaseMs);
-    for (let writes = this.#random.below(4); writes > 0; writes--) {
+    for (let writes = 1 + this.#random.below(3); writes > 0; writes--) {
       if (!(await this.#write(held))) return;
     }
     if (this.#random.chance(1, 2)) return await this.#leaveDuringWrite(held);
