@@ -143,7 +143,9 @@ class Middleware(unittest.IsolatedAsyncioTestCase):
 
     async def test_books_once_after_an_outage(self) -> None:
         self.connect(Proxy(self, b"Q.ADMIT", *[LOST] * 1000).address)
-        self.assertEqual((await self.get(timeout=0.3))[0], 503)
+        with self.assertLogs("quipudb", "WARNING") as logs:
+            self.assertEqual((await self.get(timeout=0.3))[0], 503)
+        self.assertRegex("".join(logs.output), "requests get 503: .")
         await self.settled(0, 0)
         self.assertEqual((await self.get(timeout=0.3, if_unavailable="allow"))[0], 200)
         await self.settled(1, 7)

@@ -377,8 +377,11 @@ describe.each(Object.entries(frameworks))("%s", (name, serve) => {
     async (ifUnavailable, status, tokens) => {
       const { get, proxy, settled, admin } = await setUp(using(6), { ifUnavailable, timeoutMs: 200 });
       proxy.faults.chance = 1;
+      const warn = vi.spyOn(console, "warn").mockReturnValue();
+      onTestFinished(() => warn.mockRestore());
       const response = await get();
       expect([response.status, response.headers.get("retry-after")]).toEqual([status, status === 503 ? "1" : null]);
+      expect(warn.mock.calls).toEqual([[expect.stringContaining(status === 503 ? "get 503: " : "without limits: ")]]);
       await response.text();
       const requests = async () => Number(await admin.counter("api:all:{acme}").get());
       await eventually(async () => expect(await requests()).toBe(1));

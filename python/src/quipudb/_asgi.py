@@ -2,6 +2,8 @@
 
 import inspect
 import json
+import math
+import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from typing import Any, TypeVar
 
@@ -9,6 +11,7 @@ from ._errors import QuipuError
 from ._pass import AsyncPass, IfUnavailable, checked_amounts, checked_value
 from ._pass_state import IDLE_SECONDS, LIFETIME_SECONDS
 from ._plans import ADMIT_SECONDS, AsyncPlans
+from ._unfinished import logger
 
 # The values of scopes and messages have many types, which the ASGI specification lists.
 Scope = MutableMapping[str, Any]
@@ -21,6 +24,7 @@ OfScope = Callable[[Scope], Value | Awaitable[Value]]
 Amounts = Mapping[str, int]
 
 ONE_REQUEST: Amounts = {"requests": 1}
+WARNING_INTERVAL_SECONDS = 60
 
 
 def header(scope: Scope, name: str) -> str | None:
@@ -64,6 +68,7 @@ class ASGILimiter:
         self._use, self._estimate = use, {} if estimate is None else estimate
         self._if_unavailable, self._timeout = if_unavailable, timeout
         self._seconds, self._idle_seconds = seconds, idle_seconds
+        self._warned_at = -math.inf
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan" or await value_for(scope, self._skip) is True:
@@ -88,6 +93,10 @@ class ASGILimiter:
             seconds=self._seconds,
             idle_seconds=self._idle_seconds,
         )
+        if admitted.outage is not None and time.monotonic() - self._warned_at >= WARNING_INTERVAL_SECONDS:
+            self._warned_at = time.monotonic()
+            result = "are served without limits" if admitted.allowed else "get 503"
+            logger.warning("Quipu is unavailable, so requests %s: %s", result, admitted.outage)
         if admitted.body is not None:
             return await refuse(scope, send, admitted.body, admitted.headers)
         # A stream's generator or a thread may outlive the application's call, as after a disconnect.

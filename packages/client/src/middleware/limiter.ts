@@ -2,7 +2,7 @@
 import { checkOptions, type OptionNames } from "@quipu/core";
 import type { MeterAmounts } from "../passes/decision.ts";
 import { invalid } from "../passes/input.ts";
-import { type AdmitOptions, checkAdmitOptions, type WaitUntil } from "../passes/keeper.ts";
+import { type AdmitOptions, checkAdmitOptions, type WaitUntil, warningIntervalMs } from "../passes/keeper.ts";
 import type { Pass } from "../passes/pass.ts";
 import type { Plans } from "../plans.ts";
 import { badValue, isSingle, problem, type Refusal, refusalOfPass, type RequestText } from "./refusals.ts";
@@ -60,6 +60,7 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
   for (const [name, value] of Object.entries({ customer, ...(per && { per }), ...(skip && { skip }) }))
     if (typeof value !== "function") throw invalid(`${name} must be a function of the request`);
   checkAdmitOptions(terms);
+  let warnedAtMs = -Infinity;
   return async (request, waitUntil) => {
     if (skip !== undefined && (await skip(request)) === true) return {};
     const name = (await customer(request)) ?? "";
@@ -76,6 +77,11 @@ export function limiterOf<Request>(plans: Plans, options: LimiterOptions<Request
       ...terms,
       ...(waitUntil && { waitUntil }),
     });
+    if (pass.outage !== undefined && performance.now() - warnedAtMs >= warningIntervalMs) {
+      warnedAtMs = performance.now();
+      const result = pass.allowed ? "are served without limits" : "get 503";
+      console.warn(`Quipu is unavailable, so requests ${result}: ${pass.outage.message}`);
+    }
     if (!pass.allowed) return { refusal: refusalOfPass(pass) };
     pass.allowLateUsage();
     return { pass };

@@ -91,7 +91,7 @@ const backlogInFlightMax = 256;
 
 /** The most dropped passes that are remembered for {@link PassKeeper.close}. */
 const droppedMax = 65_536;
-const warningIntervalMs = 60_000;
+export const warningIntervalMs = 60_000;
 
 /** The characters of a UUID that begin each id: 62 random bits. The server stores an id for an hour, so it is short. */
 const idStartLength = 16;
