@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
-# PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
-# FastAPI and Uvicorn, for the middleware; nginx, for forward-auth; and the tools that build and check the Python package.
-# If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck, Ruff, Caddy and Traefik, into the user's cache.
-# With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs, and wrk, for benchmarks.
+# Installs, from Debian, what CI's tests compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL, FastAPI and
+# Uvicorn, nginx, and the tools that build and check the Python package.
+# If micromamba is there, also Helm, actionlint, ShellCheck, Ruff, Caddy and Traefik from conda-forge, into the user's cache.
+# With --all, also what only the other tests and the benchmarks need: PgBouncer, faketime, Prometheus, Swift (an
+# S3-compatible store), Chromium, wrk, the newest redis-py, and libraries in Python, Ruby and PHP.
 # With --conda or --debian, only what comes from there, so that both can run at once.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
@@ -12,7 +12,7 @@ wants_conda() { [ "${1:-}" != --debian ] && command -v micromamba >/dev/null; }
 
 # Only its modules, for Debian's Python. Delete the directory to get a newer version.
 newest_redis_py="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/redis-py"
-if [ ! -e "$newest_redis_py/redis" ] && wants_conda "$@"; then
+if [ "${1:-}" = --all ] && [ ! -e "$newest_redis_py/redis" ] && wants_conda "$@"; then
   rm -rf "$newest_redis_py"
   timeout 120 micromamba create -y -q -p "$newest_redis_py" --override-channels -c conda-forge --no-deps redis-py async-timeout ||
     echo "the newest redis-py could not be installed, so the Python package is tested only with Debian's" >&2
@@ -38,15 +38,7 @@ declare -A program_of=(
   [etcd-client]=/usr/bin/etcdctl
   [zookeeper]=/usr/share/java/zookeeper.jar
   [postgresql-15]=/usr/lib/postgresql/15/bin/postgres
-  [pgbouncer]=/usr/sbin/pgbouncer
   [nginx]=/usr/sbin/nginx
-  [faketime]=/usr/bin/faketime
-  [prometheus]=/usr/bin/prometheus
-  [swift-proxy]=/usr/bin/swift-proxy-server
-  [swift-account]=/usr/bin/swift-account-server
-  [swift-container]=/usr/bin/swift-container-server
-  [swift-object]=/usr/bin/swift-object-server
-  [chromium]=/usr/bin/chromium
   [python3-redis]=/usr/lib/python3/dist-packages/redis/__init__.py
   [python3-fastapi]=/usr/lib/python3/dist-packages/fastapi
   [python3-uvicorn]=/usr/lib/python3/dist-packages/uvicorn
@@ -57,6 +49,14 @@ declare -A program_of=(
 )
 if [ "${1:-}" = --all ]; then
   program_of+=(
+    [pgbouncer]=/usr/sbin/pgbouncer
+    [faketime]=/usr/bin/faketime
+    [prometheus]=/usr/bin/prometheus
+    [swift-proxy]=/usr/bin/swift-proxy-server
+    [swift-account]=/usr/bin/swift-account-server
+    [swift-container]=/usr/bin/swift-container-server
+    [swift-object]=/usr/bin/swift-object-server
+    [chromium]=/usr/bin/chromium
     [wrk]=/usr/bin/wrk
     [python3-limits]=/usr/lib/python3/dist-packages/limits
     [python3-django]=/usr/lib/python3/dist-packages/django

@@ -27,7 +27,7 @@ jobs:
           # The record names the last commit that changed the code.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: scripts/install-peers.sh
+      - run: scripts/install-peers.sh --all
       - run: npm ci
       - run: npm run soak -- --minutes "$MINUTES"
         env:

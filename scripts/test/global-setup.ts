@@ -13,6 +13,8 @@ export function setup(project: TestProject): (() => Promise<void>) | undefined {
   // PostgreSQL runs as another user if the tests run as root.
   chmodSync(directory, 0o1777);
   process.env["TMPDIR"] = directory;
+  // The tests start hundreds of processes. From Node.js 22 on, they then share the work of compiling the same modules.
+  process.env["NODE_COMPILE_CACHE"] = path.join(directory, "compiled");
   // With this variable, each Node.js process spends over 100 ms on loading certificates. Only `npm install` needs them.
   const { NODE_EXTRA_CA_CERTS: certificates } = process.env;
   if (certificates !== undefined) process.env["TEST_REGISTRY_CA_CERTS"] = certificates;

@@ -9,12 +9,12 @@ import { importsOf } from "../tidy-layers.ts";
 /** The files that CI runs at full effort. Keep `.ci/run` within 20 minutes. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
-  /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|python|release-data|systemd)\.deep/,
+  /e2e\/test\/(?:cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|python|release-data|systemd)\.deep/,
   /server\/test\/redis-scripts\.deep/,
   // Installing with npm and pip, from git and from the files of a release.
   /e2e\/test\/install\.deep/,
-  // Plans: against the model, from the guide, and while leaders and workers are killed.
-  /state\/test\/plans\.property\.slow|e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep/,
+  // Plans: from the guide, and while leaders and workers are killed.
+  /e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep/,
   // The generated commands and the simulator.
   /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism)\.deep/,
 ];

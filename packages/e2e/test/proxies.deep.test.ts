@@ -1,5 +1,5 @@
 /** The configurations of docs/guides/proxies.md, in the real proxies, in front of three nodes with users. */
-import { randomUUID } from "node:crypto";
+import { hash, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingHttpHeaders, request } from "node:http";
@@ -15,6 +15,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { adminSecret } from "@quipu/testkit/fixtures/secured-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
+import { requestDocument } from "quipudb/admin/endpoint";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { blocksIn, openShell, turnsOf } from "./page-shell.ts";
@@ -58,7 +59,10 @@ async function quipu(...words: readonly string[]): Promise<string> {
 }
 
 async function keyOf(customer: string, plan: string): Promise<string> {
-  const [key] = await Promise.all([quipu("plans", "keys", "add", customer), quipu("plans", "set", customer, plan)]);
+  const key = randomUUID();
+  const put = (resource: string, body: object) =>
+    requestDocument(cluster.node("n1").server.httpUrl, "PUT", `/v1/plans/api:/${resource}`, environment, body);
+  await Promise.all([put(`keys/${hash("sha256", key)}`, { customer }), put(`customers/${customer}`, { plan })]);
   return key;
 }
 

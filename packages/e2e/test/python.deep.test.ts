@@ -18,7 +18,7 @@ const source = path.resolve(import.meta.dirname, "../../../python");
 const secret = "the-secret-of-the-admin-0123456789abcdef";
 /** Debian's, for which scripts/install-peers.sh installs the modules. Another one tests other versions of Python and redis-py. */
 const systemPython = process.env["TEST_PYTHON"] ?? "/usr/bin/python3";
-/** The modules that scripts/install-peers.sh takes from conda-forge, if it can. */
+/** The modules that `scripts/install-peers.sh --all` takes from conda-forge, if it can. */
 const newestRedisPy = path.join(process.env["XDG_CACHE_HOME"] || path.join(homedir(), ".cache"), "quipu/redis-py");
 /** Long enough for a busy machine. */
 const timeout = 180_000;
@@ -105,13 +105,18 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     expect(stderr).toMatch(/^Ran \d{2,} tests .*\n\nOK$/m);
   });
 
-  test.skipIf(!existsSync(path.join(newestRedisPy, "redis")))("passes them with the newest redis-py too", async () => {
-    const withNewest = (...words: readonly string[]) => run("env", `PYTHONPATH=${newestRedisPy}`, python, ...words);
-    const flush = "import os, quipudb, redis; quipudb.Quipu(os.environ['QUIPU_ADDRESS']).run_idempotent('FLUSHALL')";
-    expect((await withNewest("-c", `${flush}; print(redis.__file__)`)).stdout).toContain(newestRedisPy);
-    const { stderr } = await withNewest("-m", "unittest", "discover", "source/tests");
-    expect(stderr).toMatch(/^Ran \d{2,} tests .*\n\nOK$/m);
-  });
+  if (process.env["TEST_ALL"] === "1")
+    test.skipIf(!existsSync(path.join(newestRedisPy, "redis")))(
+      "passes them with the newest redis-py too",
+      async () => {
+        const withNewest = (...words: readonly string[]) => run("env", `PYTHONPATH=${newestRedisPy}`, python, ...words);
+        const flush =
+          "import os, quipudb, redis; quipudb.Quipu(os.environ['QUIPU_ADDRESS']).run_idempotent('FLUSHALL')";
+        expect((await withNewest("-c", `${flush}; print(redis.__file__)`)).stdout).toContain(newestRedisPy);
+        const { stderr } = await withNewest("-m", "unittest", "discover", "source/tests");
+        expect(stderr).toMatch(/^Ran \d{2,} tests .*\n\nOK$/m);
+      },
+    );
 
   test("counts exactly while the node that both clients use, and then the leader, is killed", async () => {
     const load = spawn(python, ["source/tests/load.py"], { ...options(), stdio: ["pipe", "pipe", "inherit"] });
