@@ -125,6 +125,7 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   },
   {
     name: "q.positions",
+    since: "2.0.0",
     syntax: "[seen]",
     flags: ["no_multi"],
     summary: "Get the position of each shard, and check that the datastore has not gone back in time",
