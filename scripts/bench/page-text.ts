@@ -37,6 +37,7 @@ const omissions: Readonly<Record<string, Omissions>> = {
   "engine-paxos": { lines: /1,024 callers/ },
   "cluster-failover": { columns: ["all"], lines: /planned transfer/ },
   "sick-nodes": { tables: /^(?!Longest time)/, lines: /\| follower \||fast disk/, columns: ["node"] },
+  ordinary: { lines: /at 200\/s/ },
   "full-cluster": { lines: /^\| after/ },
   "full-datastore": { lines: /^\| after/ },
   scale: { lines: /^\| (bytes|syncs|timers|passes)/ },

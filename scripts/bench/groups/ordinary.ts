@@ -88,12 +88,17 @@ export function benchmarkOrdinary(options: BenchOptions): Promise<void> {
       ["megabytes", 2.5],
     ]);
 
-    // At 5 a second, the floor uses too little processor time to measure.
-    const quiet = await undisturbedRounds(pairs, [
-      ...subjects.map((subject) => () => measure(subject.cluster, 5, secondsPerQuietRun * scale)),
-      () => measure(bare, 200, secondsPerRun * scale),
-    ]);
-    printRows(loadOf(5), subjects, `${bare.name} at 200/s`, quiet, () => [["cores", 0.2]]);
+    // At 5 a second, the floor uses so little processor time that its figure is rough. So the goal refers to 200.
+    for (const [perSecond, seconds, name, target] of [
+      [5, secondsPerQuietRun, bare.name, ["cores"]],
+      [200, secondsPerRun, `${bare.name} at 200/s`, ["cores", 0.2]],
+    ] as const) {
+      const quiet = await undisturbedRounds(pairs, [
+        ...subjects.map((subject) => () => measure(subject.cluster, 5, secondsPerQuietRun * scale)),
+        () => measure(bare, perSecond, seconds * scale),
+      ]);
+      printRows(loadOf(5), subjects, name, quiet, () => [target]);
+    }
 
     await compareOneCaller(onPostgres, postgres, options);
   });
