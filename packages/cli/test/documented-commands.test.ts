@@ -75,3 +75,11 @@ test.each([
 ])("in %j, the unknown word is %s", (page, unknown) => {
   expect(shellLinesOf(page).flatMap(callsIn).map(unknownIn)).toEqual([unknown]);
 });
+
+test("no page says `npx quipu`, which would fetch someone else's package", () => {
+  const root = path.dirname(docs);
+  const inDocs = readdirSync(docs, { recursive: true, encoding: "utf8" }).map((file) => `docs/${file}`);
+  const pages = [...inDocs, "README.md", "CHANGELOG.md", "packages/client/README.md", "python/README.md"];
+  const hasIt = (page: string) => /npx quipu\b/.test(readFileSync(path.join(root, page), "utf8"));
+  expect(pages.filter((page) => page.endsWith(".md") && hasIt(page))).toEqual([]);
+});

@@ -94,23 +94,22 @@ test("quipu user add creates a user without rights, for monitoring, but takes no
   expect((await add("shop")).stderr).toContain("would lose all permissions");
 });
 
+const skipsPython = !process.env["CI"] && !existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
+
 describe.sequential("each example sells one shirt, and only once", () => {
   let sold = 0;
   test.for(examples)("$name", async ({ language, source }, { skip }) => {
-    const isMissing = language === "python" && !existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
-    skip(isMissing && process.env["CI"] === undefined, "needs python3-redis");
+    skip(language === "python" && skipsPython, "needs python3-redis");
     sold += 1;
     expect(stockIn(await runExample(language, source))).toBe(-sold);
     expect(stockIn(await runExample(language, source))).toBe(-sold);
   });
 
-  test("the user reaches no other counter, whatever the client", async () => {
-    for (const { name, language, source } of examples) {
-      if (language === "python" && !existsSync("/usr/lib/python3/dist-packages/redis/__init__.py")) continue;
-      const output = await runExample(language, source.replaceAll("stock:", "other:")).catch(
-        (error: unknown) => JSON.stringify(error) + String(error),
-      );
-      expect(output, name).toMatch(/NOPERM|NOT_PERMITTED|permission/i);
-    }
+  test.for(examples)("the user reaches no other counter with $name", async ({ language, source }, { skip }) => {
+    skip(language === "python" && skipsPython, "needs python3-redis");
+    const output = await runExample(language, source.replaceAll("stock:", "other:")).catch(
+      (error: unknown) => JSON.stringify(error) + String(error),
+    );
+    expect(output).toMatch(/NOPERM|NOT_PERMITTED|permission/i);
   });
 });

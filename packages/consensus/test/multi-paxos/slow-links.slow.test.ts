@@ -1,6 +1,6 @@
 /**
  * Links whose round trips take longer than an election round, up to two election timeouts. Answers are late, and a new
- * leader needs many of them before it has recovered (simulator, seed 30285).
+ * leader needs many of them before it has recovered.
  */
 import { memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
