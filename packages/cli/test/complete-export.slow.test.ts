@@ -14,6 +14,11 @@ const root = temporaryDirectory();
 const quipu = (server: SecuredServer, words: string, token = adminSecret) =>
   runCli([...words.split(" "), "--endpoint", `http://127.0.0.1:${server.httpPort}`], { QUIPU_TOKEN: token });
 
+async function exportTo(server: SecuredServer, file: string) {
+  const { code, stderr } = await quipu(server, `export ${file}`);
+  expect(code, stderr).toBe(0);
+}
+
 async function run(client: Client, lines: readonly string[]) {
   const replies = [];
   for (const line of lines) replies.push([line, await client(...line.split(" "))] as const);
@@ -81,7 +86,7 @@ test.each([
   await fill(admin, ["INCR tick"]);
 
   const file = path.join(root, `${from}.jsonl`);
-  expect(await quipu(source, `export ${file}`)).toMatchObject({ code: 0 });
+  await exportTo(source, file);
   // As an editor on Windows saves it.
   writeFileSync(file, `\uFEFF${readFileSync(file, "utf8").replaceAll("\n", "\r\n")}`);
   const imported = await quipu(copy, `import ${file} --users keep`);
@@ -142,7 +147,7 @@ test("a slot with more entries than one command takes, and a window that ends be
   await admin("ZADD", "{a}board", ...many.flatMap((at) => [`${at}`, `member-${at}`]));
   await fill(admin, ["INCRBY use:{a} 3", "Q.HOLD {a}job 600000 ADD use:{a} 4"]);
   const file = path.join(root, "large.jsonl");
-  expect(await quipu(source, `export ${file}`)).toMatchObject({ code: 0 });
+  await exportTo(source, file);
   await sleep(2_000);
   for (let round = 0; round < 2; round++) expect(await quipu(copy, `import ${file}`)).toMatchObject({ code: 0 });
   const questions = [
@@ -207,7 +212,7 @@ test("a server without a login takes no tokens, which would work once it has one
   await source.add("shop", { write: [""] });
   await fill(await source.client(adminSecret), ["SET a 1"]);
   const file = path.join(root, "users.jsonl");
-  await quipu(source, `export ${file}`);
+  await exportTo(source, file);
   const endpoint = `http://127.0.0.1:${open.endpoints.http.port}`;
   const refused = await runCli(["import", file, "--users", "keep", "--endpoint", endpoint]);
   expect(refused.stderr).toContain("does not require a login");
