@@ -4,7 +4,7 @@ import path from "node:path";
 import fc from "fast-check";
 import { afterAll, beforeAll, expect } from "vitest";
 import { endLeftovers, openHandles } from "./leftovers.ts";
-import { type FileTime, processorSeconds } from "./times.ts";
+import { type FileTime, processorSeconds, timeProbe } from "./times.ts";
 
 /**
  * Compares byte arrays quickly. Vitest's own comparison gives the same answer, but iterates byte by byte and takes most
@@ -23,9 +23,6 @@ Object.assign(globalThis, { [added]: true });
 // A property without a seed of its own gets the same examples in every run.
 fc.configureGlobal({ seed: 20_261_123 });
 
-const worker = globalThis as { quipuProbeMs?: number };
-const probeMs = (worker.quipuProbeMs ??= 1000 * processorSeconds());
-
 const handles = openHandles();
 let start = { seconds: 0, wallMs: 0 };
 
@@ -41,7 +38,7 @@ afterAll(async () => {
     file: path.relative(path.resolve(import.meta.dirname, "../.."), expect.getState().testPath ?? ""),
     seconds: processorSeconds() - start.seconds,
     wallSeconds: (performance.now() - start.wallMs) / 1000,
-    probeMs,
+    probeMs: timeProbe(),
   };
   const times = process.env["TEST_TIMES"];
   if (times !== undefined) appendFileSync(times, `${JSON.stringify(time)}\n`);

@@ -7,10 +7,7 @@ export interface FileTime {
   /** The processor time of the file's tests and hooks and of the processes that they started, without its imports. */
   readonly seconds: number;
   readonly wallSeconds: number;
-  /**
-   * The processor time in which the file's worker loaded vitest. That work is fixed, and like the tests it's mostly cold
-   * JavaScript, which a busy host slows down much more than native code.
-   */
+  /** The result of `timeProbe` after the file. */
   readonly probeMs: number;
 }
 
@@ -18,7 +15,7 @@ export interface FileTime {
  * The limits hold on a machine where the probe takes `probeMs`, and grow on a slower one. A file should take 3 s at
  * most. The limit is higher, because the file that first runs a part of the product also pays for compiling it.
  */
-export const budget = { fileSeconds: 8, totalSeconds: 240, probeMs: 300 } as const;
+export const budget = { fileSeconds: 8, totalSeconds: 240, probeMs: 2.5 } as const;
 
 /** Returns the processor time of this process and, on Linux, of its children that have ended. */
 export function processorSeconds(): number {
@@ -26,6 +23,19 @@ export function processorSeconds(): number {
   // Fields 16 and 17 of proc_pid_stat(5), in hundredths of a second. The name in field 2 may contain spaces.
   const [childUser = 0, childSystem = 0] = readProc("self/stat").split(") ").at(-1)?.split(" ").slice(13, 15) ?? [];
   return (user + system) / 1e6 + (Number(childUser) + Number(childSystem)) / 100;
+}
+
+const probeText = JSON.stringify(Array.from({ length: 2_000 }, (_, at) => ({ at, name: `counter ${at}` })));
+
+/**
+ * Returns the processor milliseconds that a fixed piece of work takes now. The work is native code, so it needs no
+ * warm-up.
+ */
+export function timeProbe(): number {
+  const before = process.cpuUsage();
+  JSON.stringify(JSON.parse(probeText));
+  const { user, system } = process.cpuUsage(before);
+  return (user + system) / 1000;
 }
 
 /** Returns how many times slower this machine was than the one of the budget, and 1 if it was faster. */
