@@ -7,5 +7,5 @@ import { expectScenariosToPass } from "./fuzz/series.ts";
 const runsSeries = isFullEffort() && process.env["TEST_ALL"] === undefined;
 
 test("generated commands pass all checks", { timeout: 1_800_000 }, async () => {
-  await expectScenariosToPass((count) => count < (runsSeries ? effort(12) : 1));
+  await expectScenariosToPass((count) => count < (runsSeries ? effort(30) : 1));
 });

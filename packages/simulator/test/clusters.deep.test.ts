@@ -3,5 +3,5 @@ import { test } from "vitest";
 import { expectSeedsToHold } from "./cluster-runs.ts";
 
 test("no check fails", async () => {
-  await expectSeedsToHold({ name: "clusters", seeds: 3, faults: [] });
+  await expectSeedsToHold({ name: "clusters", seeds: 8, faults: [] });
 });
