@@ -89,16 +89,14 @@ export function benchmarkOrdinary(options: BenchOptions): Promise<void> {
     ]);
 
     // At 5 a second, the floor uses so little processor time that its figure is rough. So the goal refers to 200.
-    for (const [perSecond, seconds, name, target] of [
-      [5, secondsPerQuietRun, bare.name, ["cores"]],
-      [200, secondsPerRun, `${bare.name} at 200/s`, ["cores", 0.2]],
-    ] as const) {
-      const quiet = await undisturbedRounds(pairs, [
-        ...subjects.map((subject) => () => measure(subject.cluster, 5, secondsPerQuietRun * scale)),
-        () => measure(bare, perSecond, seconds * scale),
-      ]);
-      printRows(loadOf(5), subjects, name, quiet, () => [target]);
-    }
+    const quiet = await undisturbedRounds(pairs, [
+      ...subjects.map((subject) => () => measure(subject.cluster, 5, secondsPerQuietRun * scale)),
+      () => measure(bare, 5, secondsPerQuietRun * scale),
+      () => measure(bare, 200, secondsPerRun * scale),
+    ]);
+    const atSameRate = { ...quiet, rounds: quiet.rounds.map((round) => round.slice(0, -1)) };
+    printRows(loadOf(5), subjects, bare.name, atSameRate, () => [["cores"]]);
+    printRows(loadOf(5), subjects, `${bare.name} at 200/s`, quiet, () => [["cores", 0.2]]);
 
     await compareOneCaller(onPostgres, postgres, options);
   });
