@@ -229,11 +229,13 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
       for (; !isOver; await sleep(5)) statuses[name].push((await ask(name, ["X-API-Key", key])).status);
     };
     const callers = names.flatMap((name, at) => [1, 2, 3, 4].map(() => call(name, keys[at] as string)));
-    await faults().finally(() => (isOver = true));
+    const allowed = (name: Name): number => statuses[name].filter((status) => status === 200).length;
+    await faults()
+      .then(() => vi.waitUntil(() => names.every((name) => allowed(name) > 10), patiently))
+      .finally(() => (isOver = true));
     await Promise.all(callers);
     for (const name of names) {
-      const count = statuses[name].filter((status) => status === 200).length;
-      expect(count).toBeGreaterThan(10);
+      const count = allowed(name);
       await vi.waitFor(async () => expect(await billed(`${name}-${label}`), name).toBe(count), { timeout: 20_000 });
     }
     return { nginx: new Set(statuses.nginx), caddy: new Set(statuses.caddy), traefik: new Set(statuses.traefik) };

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
 import { expect, onTestFinished, test } from "vitest";
@@ -11,8 +12,11 @@ const customers = Array.from({ length: 12 }, (_, number) => `customer-${number}`
 const slots = 3;
 const timeout = 180_000;
 
+/** Resolves once `count` more passes have had this verdict, or for "late", have been allowed in an outage. */
+type SeeMore = (kind: "ALLOWED" | "late", count: number) => Promise<void>;
+
 /** Runs jobs in both modes through `url` until `faults` is over, and compares the books at `directUrl` with its ledger. */
-async function runJobs(url: string, directUrl: string, faults: () => Promise<void>): Promise<Record<string, number>> {
+async function runJobs(url: string, directUrl: string, faults: (seeMore: SeeMore) => Promise<void>): Promise<void> {
   const client = await connect(url, { connectTimeoutMs: 60_000, maxBackoffMs: 100 });
   onTestFinished(() => client.close({ timeoutMs: 1 }));
   const api = client.plans();
@@ -44,8 +48,12 @@ async function runJobs(url: string, directUrl: string, faults: () => Promise<voi
       if (total > 0) ledger.set(customer, (ledger.get(customer) ?? 0n) + BigInt(total));
     }
   };
+  const seeMore: SeeMore = (kind, count) => {
+    const wanted = (seen[kind] ?? 0) + count;
+    return until(() => (seen[kind] ?? 0) >= wanted, timeout / 3);
+  };
   const working = Promise.all(Array.from({ length: 32 }, (_, worker) => work(worker)));
-  await Promise.race([faults(), working]).finally(() => (isOver = true));
+  await Promise.race([faults(seeMore), working]).finally(() => (isOver = true));
   await working;
   await client.close({ timeoutMs: 60_000 });
 
@@ -57,14 +65,13 @@ async function runJobs(url: string, directUrl: string, faults: () => Promise<voi
     const { limits } = await reader.plans().customer(customer).limits();
     expect(limits.map(({ left }) => left)).toEqual([10n ** 12n - (ledger.get(customer) ?? 0n), BigInt(slots)]);
   }
-  return seen;
 }
 
 test("leaders are killed, and one hangs", { timeout }, async () => {
   const options = { directory: temporaryDirectory(), nodes: 3, startTimeoutMs: 60_000 };
   const cluster = await LocalCluster.start({ ...options, extraArguments: ["--shards", "3"] });
   onTestFinished(() => cluster.killNow());
-  const seen = await runJobs(cluster.url, cluster.url, async () => {
+  await runJobs(cluster.url, cluster.url, async (seeMore) => {
     for (const { server } of cluster.nodes) {
       await sleep(700);
       await server.stop("SIGKILL");
@@ -76,9 +83,8 @@ test("leaders are killed, and one hangs", { timeout }, async () => {
     server.signal("SIGSTOP");
     await sleep(2_500);
     server.signal("SIGCONT");
-    await sleep(1_000);
+    await seeMore("ALLOWED", 100);
   });
-  expect(seen["ALLOWED"]).toBeGreaterThan(100);
 });
 
 test("requests and replies are lost, and the only server is away for a while", { timeout }, async () => {
@@ -87,15 +93,13 @@ test("requests and replies are lost, and the only server is away for a while", {
   const proxy = new FaultyProxy(server.respPort, new SeededRandom(1));
   await proxy.start();
   onTestFinished(() => proxy.stop());
-  const seen = await runJobs(proxy.url, server.url, async () => {
+  await runJobs(proxy.url, server.url, async (seeMore) => {
     proxy.faults = { chance: 1, of: 15 };
-    await sleep(3_000);
+    await until(() => Math.min(proxy.requestsLost, proxy.repliesLost) > 20, timeout / 3);
     proxy.faults = { chance: 0, of: 1 };
     await server.stop("SIGKILL");
-    await sleep(1_500);
+    await Promise.all([sleep(1_500), seeMore("late", 10)]);
     await server.restart();
-    await sleep(1_000);
+    await seeMore("ALLOWED", 100);
   });
-  expect(proxy.repliesLost).toBeGreaterThan(5);
-  expect(Object.keys(seen)).toEqual(expect.arrayContaining(["ALLOWED", "late"]));
 });
