@@ -129,6 +129,7 @@ const scanCodec: Codec<Scan> = {
  */
 const scan = define("scan", scanCodec).reads({
   opcode: 70,
+  needsVersion2: ({ of }) => of === "plan" || of === "usage",
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
