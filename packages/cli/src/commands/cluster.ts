@@ -2,6 +2,7 @@
 import { invalidConfiguration, type PeerAddress } from "@quipu/core";
 import type { Skip } from "@quipu/state";
 import { Command } from "commander";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
 import {
   type NodeOptions,
@@ -136,7 +137,8 @@ function promoteStandbyCommand(): Command {
         "fail over, confirming that no client can write to the primary; its last changes are lost",
       )
       .addOption(skipOption())
-      .addOption(repeatedNumbersOption()),
+      .addOption(repeatedNumbersOption())
+      .hook("preAction", (command) => refuseIgnoredSkip(command.optsWithGlobals())),
     (_, { force = false, primaryIsStopped, skip, acceptRepeatedNumbers }) => ({
       type: "promoteStandby",
       force,
@@ -146,6 +148,15 @@ function promoteStandbyCommand(): Command {
     }),
     "HTTP address of the standby",
   );
+}
+
+/** A standby is upgraded last, and version 1 ignores what it doesn't know. */
+async function refuseIgnoredSkip({ skip, endpoint }: NodeOptions & { readonly skip?: Skip }): Promise<void> {
+  const { version } = skip === undefined ? {} : await fetchStatus(endpoint, process.env);
+  if (version?.startsWith("1.") === true)
+    throw invalidConfiguration(
+      `this standby runs version ${version}, which always skips 1,000: upgrade it, or omit --skip`,
+    );
 }
 
 function recoverCommand(): Command {
