@@ -1,6 +1,7 @@
 /** Writes an export or a download to standard output, or to a file that never looks complete unless it is. */
 import { once } from "node:events";
-import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
+import { createWriteStream, lstatSync, readlinkSync, realpathSync, renameSync, rmSync } from "node:fs";
+import { dirname, resolve as resolvePath } from "node:path";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { fileProblem } from "@quipu/platform/process/file-problem";
@@ -49,8 +50,9 @@ export async function openOutput(file: string): Promise<Output> {
     const name = file === "-" ? "to standard output" : file;
     throw new QuipuError(code, `cannot write ${name}: ${fileProblem(cause)}`, { cause });
   };
-  const isFile = file !== "-" && isRegularOrNew(file);
-  const written = isFile ? `${file}.incomplete` : file;
+  const target = file === "-" ? undefined : regularFileOf(file);
+  const isFile = target !== undefined;
+  const written = isFile ? `${target}.incomplete` : file;
   const stream = file === "-" ? process.stdout : createWriteStream(written, { mode: 0o600, flush: isFile });
   // The write callbacks report the error.
   stream.on("error", () => undefined);
@@ -66,7 +68,7 @@ export async function openOutput(file: string): Promise<Output> {
       if (file === "-") return;
       stream.end();
       await once(stream, "close").catch(failed);
-      if (isFile) renameSync(written, file);
+      if (isFile) renameSync(written, target);
     },
     discard: () => {
       if (isFile) rmSync(written, { force: true });
@@ -74,12 +76,16 @@ export async function openOutput(file: string): Promise<Output> {
   };
 }
 
-/** False for a pipe, a device or a link, such as /dev/stdout. */
-function isRegularOrNew(file: string): boolean {
+/** Returns the file that a complete output replaces. Undefined for a pipe or a device. */
+function regularFileOf(file: string): string | undefined {
   try {
-    return lstatSync(file).isFile();
+    const stats = lstatSync(file);
+    // These are links to a file that the shell has opened.
+    if (!stats.isSymbolicLink() || /^\/(?:dev\/(?:std|fd\/)|proc\/)/.test(file))
+      return stats.isFile() ? file : undefined;
+    return regularFileOf(resolvePath(realpathSync(dirname(file)), readlinkSync(file)));
   } catch {
     // The file is new. If there is another problem, opening the file reports it.
-    return true;
+    return file;
   }
 }

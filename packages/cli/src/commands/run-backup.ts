@@ -44,6 +44,8 @@ interface CreateOptions extends Omit<LocationOptions, "from"> {
  * connection is lost.
  */
 const attemptsMax = 3;
+/** A cluster that is too busy or has no leader is asked again, for this long. */
+const busyMsMax = 30_000;
 const splitMsMax = 120_000;
 const splitCheckMs = 200;
 
@@ -87,25 +89,30 @@ export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLe
  * Creates a backup, with retries. The parts of a failed attempt are removed, because they are useless without a
  * manifest.
  */
-export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
-  const writer = files.create();
-  const remove = (): Promise<void> => writer.discard().catch(() => undefined);
-  try {
-    const { shards } = await undoneIfInterrupted(() => createBackup(source, writer), remove);
-    const { id, createdAt, byteLength } = writer;
-    return { id, createdAt, byteLength, shards: shards.length };
-  } catch (error) {
-    await remove();
-    const isAgain = hasCode(error, "ABORTED", "CONNECTION_LOST") && attempt < attemptsMax;
-    if (!isAgain) throw error;
-    await untilNoSplit(source);
-    return await create(files, source, attempt + 1);
+export async function create(files: BackupFiles, source: BackupSource): Promise<Created> {
+  let attempts = 0;
+  let busyEndMs: number | undefined;
+  for (;;) {
+    const writer = files.create();
+    const remove = (): Promise<void> => writer.discard().catch(() => undefined);
+    try {
+      const { shards } = await undoneIfInterrupted(() => createBackup(source, writer), remove);
+      const { id, createdAt, byteLength } = writer;
+      return { id, createdAt, byteLength, shards: shards.length };
+    } catch (error) {
+      await remove();
+      const isAgain = hasCode(error, "OVERLOADED", "NOQUORUM")
+        ? performance.now() < (busyEndMs ??= performance.now() + busyMsMax)
+        : hasCode(error, "ABORTED", "CONNECTION_LOST") && ++attempts < attemptsMax;
+      if (!isAgain) throw error;
+      await untilNoSplit(source).catch(() => undefined);
+    }
   }
 }
 
 /**
- * Waits until no split is in progress; copying a large shard takes some time. If the wait times out, the next attempt
- * fails and reports the reason.
+ * Waits until no split is in progress; copying a large shard takes some time. If the wait fails or times out, the
+ * next attempt reports the reason.
  */
 async function untilNoSplit(source: BackupSource): Promise<void> {
   const endMs = performance.now() + splitMsMax;
