@@ -5,29 +5,12 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
-import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
+import { adminSecret, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, onTestFinished, test } from "vitest";
+import { exportTo, fill, quipu, run } from "./export-fixtures.ts";
 
 const root = temporaryDirectory();
-
-const quipu = (server: SecuredServer, words: string, token = adminSecret) =>
-  runCli([...words.split(" "), "--endpoint", `http://127.0.0.1:${server.httpPort}`], { QUIPU_TOKEN: token });
-
-async function exportTo(server: SecuredServer, file: string) {
-  const { code, stderr } = await quipu(server, `export ${file}`);
-  expect(code, stderr).toBe(0);
-}
-
-async function run(client: Client, lines: readonly string[]) {
-  const replies = [];
-  for (const line of lines) replies.push([line, await client(...line.split(" "))] as const);
-  return replies;
-}
-
-async function fill(client: Client, lines: readonly string[]) {
-  for (const [line, reply] of await run(client, lines)) expect(String(reply), line).not.toMatch(/^-[A-Z]/);
-}
 
 const plansWith = (pro: object) =>
   JSON.stringify({

@@ -237,7 +237,13 @@ describe.each(commits)("%s", (commit) => {
     const check = await fill(commit, old);
     await expectRefusal("Stop that server first", at("old"), at("new"));
     await old.process.stop("SIGKILL");
-    await migrate([at("old")], at("new"));
+    const lock = readFileSync(at("old/lock"), "utf8");
+    writeFileSync(at("old/lock"), JSON.stringify({ ...JSON.parse(lock), host: "container" }));
+    await expectRefusal("a server on container has not released", at("old"), at("new"));
+    writeFileSync(at("old/lock"), lock);
+    const output = await migrate([at("old")], at("new"));
+    expect(output.includes("set a login again")).toBe(commit !== "5c64e61b");
+    expect(output.includes("These users lack it: shop")).toBe(commit === "26efaf5e");
     if (commit !== "f026acd") {
       const unprotected = run("timeout", ["60", quipuCommand, "start", "--data", at("new"), "--resp-port", "0"]);
       expect((await unprotected).output).toContain("clients must log in");
@@ -353,6 +359,7 @@ describe.each(commits)("%s", (commit) => {
     await sleep(2_000);
     await pay("second", "2");
     await sleep(2_000);
+    await expectRefusal("Stop that server first", at("standby"), at("new"));
     await standby.process.stop("SIGTERM");
     await old.process.stop("SIGKILL");
 

@@ -212,6 +212,39 @@ describe.each([
   });
 });
 
+test("the shared part of a lapsed pass stays as long as that pass, however old the export is", () => {
+  const limit = { meter: "tokens", max: 9_000 };
+  const file = { default: "free", plans: { free: { total: limit } }, shared: { pool: limit } };
+  const [source, target] = [new PlanBench(file), new PlanBench(file)];
+  source.start("job", 100, 5_000);
+  source.report("job", { total: { tokens: 40 } });
+  for (const ms of [6_000, 60_000]) {
+    source.tick(ms);
+    source.node.recover();
+  }
+  target.tickTo(source.timeMs + 30 * dayMs);
+  const times = { exportedAtMs: source.timeMs, partsStayMs: 5_000 };
+  for (const entries of bySlot(exported(source)))
+    target.run({ type: "importSlot", database: 0, key: keyOf(entries[0]), ...times, entries });
+  target.tick(dayMs / 2);
+  target.end("job", 50);
+  expect([target.rows().total?.left, target.rows(":shared").pool?.left]).toEqual([8_950, 8_950]);
+});
+
+test.each([
+  ["no change of retention for a shard without keys", [], false],
+  ["one for a shard that may have forgotten keys of its own", [add("a", 1)], true],
+])("the imported rules are %s", (_, commands, mayBeForgotten) => {
+  const list = { version: 1, rules: [{ database: 0, prefix: bytes("stock:"), retentionMs: 7 * dayMs }] };
+  const { history } = benchAfter().machine.rules;
+  const target = benchAfter(...commands);
+  target.tick(30 * dayMs);
+  target.run({ type: "adoptRules", database: null, list });
+  target.run({ type: "importShared", database: null, entries: [{ type: "ruleHistory", history }] });
+  const { rules, logTimeMs } = target.machine;
+  expect(rules.mayBeForgotten(logTimeMs - 2 * dayMs, logTimeMs, dayMs)).toBe(mayBeForgotten);
+});
+
 describe("an edited entry is refused", () => {
   const entries = exported(benchAfter(grant("{t}a", "g", 9, 5_000), hold("{t}cart", 9_000, { "{t}a": -2, b: 1 })));
   const key = entries.find(({ type }) => type === "key") as SlotEntryOf<"key">;

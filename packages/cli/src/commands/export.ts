@@ -88,10 +88,10 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
   const misplaced = windowOptions.find((name) => options[name] !== undefined);
   if (misplaced !== undefined) throw invalidConfiguration(`--${misplaced} requires --windows`);
   const format = options.format ?? (/\.csv$/i.test(file) ? "csv" : "jsonl");
-  const address = await respAddressOf(options.endpoint, process.env);
-  const database = options.database ?? databaseIn(address);
+  const database = options.database ?? databaseIn(options.endpoint);
   if (format === "jsonl" && options.prefix === "" && database === undefined)
     return await (await import("./run-dump.ts")).runDump(file, options.endpoint);
+  const address = await respAddressOf(options.endpoint, process.env);
   if (database === undefined) {
     const advice = "export each to a separate file with --database";
     requireOnlyDatabaseZero("Quipu", await databasesWithKeys(address, options.prefix), advice);
@@ -131,8 +131,8 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
 function describe({ omitted }: ExportResult, changedSets: readonly string[], format: ExportFormat): void {
   const rules = format === "jsonl" ? "" : "rules, plans, ";
   process.stderr.write(
-    `This export is partial, and not of one moment. It leaves out ${rules}holds, idempotency keys, closed windows and ` +
-      "the ids of used grants, so a retry can count twice after an import. For everything, run quipu export FILE.jsonl.\n",
+    `This export is partial, and not of one moment. It leaves out ${rules}holds, idempotency keys, closed windows, ` +
+      "the ids of used grants, users, scripts and other databases, so a retry can count twice after an import. For everything, run quipu export FILE.jsonl.\n",
   );
   for (const key of changedSets) {
     const why = `The sorted set ${printable(key)} changed during the export, so members may be missing or duplicated`;

@@ -180,6 +180,9 @@ async function compareRedis(source: RedisSource, options: ImportCommandOptions):
 /** The number of lines that are looked up in Quipu together. */
 const linesPerPage = 1000;
 
+const onlyValuesNote =
+  "Only values are compared, not holds, idempotency keys or windows. If the import was interrupted, run it again.\n";
+
 async function compareFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
   const result = new Comparison();
   const report = new Report();
@@ -205,6 +208,7 @@ async function compareFile(file: RecordFile, options: ImportCommandOptions): Pro
     });
   }
   bar.finish(result.compared);
+  if (isDump) process.stderr.write(onlyValuesNote);
   finishComparison(result, report, options);
 }
 

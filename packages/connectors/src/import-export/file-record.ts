@@ -4,7 +4,7 @@
  */
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, utf8Length } from "@quipu/protocol";
-import type { SharedEntry, SlotEntry } from "@quipu/state";
+import type { Rule, SharedEntry, SlotEntry } from "@quipu/state";
 import { noValue, scoreValue } from "./entry.ts";
 import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
 import type { BoundedEntry, CustomerPlanRecord, KeyRuleRecord, PeriodRecord, PlansRecord } from "./quipu-reader.ts";
@@ -13,12 +13,19 @@ export interface RuleRecord {
   readonly rule: string;
   /** The properties in the syntax of `Q.RULE SET`. */
   readonly properties: string;
+  /** In a complete export, the same rule in full. The words lack the offset of a window with a fixed length. */
+  readonly stored?: readonly Rule[];
+}
+
+/** The plans of a complete export, with their rules. */
+export interface StoredPlansRecord extends PlansRecord {
+  readonly stored: readonly Rule[];
 }
 
 /** The records whose `properties` are words of a command. */
 export type WordsRecord = RuleRecord | KeyRuleRecord | PeriodRecord;
 
-export type PlainRecord = BoundedEntry | WordsRecord | PlansRecord | CustomerPlanRecord;
+export type PlainRecord = BoundedEntry | WordsRecord | PlansRecord | StoredPlansRecord | CustomerPlanRecord;
 
 /** A line of a complete export. `bytes` is the size of its entry in the log. */
 export type DumpRecord =
@@ -28,8 +35,6 @@ export type DumpRecord =
   | { readonly dump: "script"; readonly source: Uint8Array; readonly owner?: string | undefined }
   | { readonly dump: "shared"; readonly entry: SharedEntry; readonly bytes: number }
   | { readonly dump: "plain"; readonly database: number; readonly plain: PlainRecord }
-  /** `stored` has the rules of the plans. */
-  | { readonly dump: "plans"; readonly database: number; readonly plain: PlainRecord; readonly stored: Uint8Array }
   /** `plain` is the part of the entry that other files have too. */
   | {
       readonly dump: "slot";

@@ -11,16 +11,18 @@ import {
   slotOfEntry,
   writeOperation,
 } from "@quipu/state";
-import { shownText } from "./entry.ts";
+import type { Target } from "./create-entry.ts";
 import type { DumpRecord } from "./file-record.ts";
-import { type FileTarget, PlainImport } from "./import-plain.ts";
+import { PlainImport } from "./import-plain.ts";
+import { hasRules } from "./import-rules.ts";
+import { conflictOf } from "./left-out.ts";
 import type { Report } from "./report.ts";
 
 type SlotRecord = Extract<DumpRecord, { readonly dump: "slot" }>;
 
 export interface DumpImportOptions {
   /** Connects to a database. It is called once for each. */
-  readonly targetOf: (database: number) => Promise<FileTarget>;
+  readonly targetOf: (database: number) => Promise<Target>;
   readonly overwrites: boolean;
   /** If true, the tokens of imported users work, also those that were revoked after the export. */
   readonly keepsTokens: boolean;
@@ -57,6 +59,8 @@ export class DumpImport {
   #latest: { set?: Group; others?: Group } = {};
   #entries = 0;
   #bytes = 0;
+  /** Prefix rules are set together, after the last of them. */
+  #isAmongRules = false;
   /** The request that is on its way. There is only one, so that entries arrive in the order of the file. */
   #sending: Promise<void> = Promise.resolve();
 
@@ -66,6 +70,9 @@ export class DumpImport {
   }
 
   async put(record: DumpRecord): Promise<void> {
+    const wasRule = this.#isAmongRules;
+    this.#isAmongRules = record.dump === "plain" && hasRules(record.plain);
+    if (wasRule && !this.#isAmongRules) await this.#finishPlain();
     if (record.dump === "slot") return await this.#add(record);
     if (record.dump === "user") {
       // Users are added last, but a server that won't take them says so first.
@@ -95,9 +102,8 @@ export class DumpImport {
       this.#report[this.#options.keepsTokens ? "users" : "usersWithoutToken"] = await this.#addUsers(this.#users);
     } else {
       const plain = await this.#plainOf(record.database);
-      if (record.dump === "plans") await plain.target.bulk.runIdempotent(["Q.IMPORT", "PLANS", record.stored]);
       await plain.put(record.plain);
-      await plain.finish();
+      if (!this.#isAmongRules) await plain.finish();
     }
   }
 
@@ -170,17 +176,30 @@ export class DumpImport {
 
   /** An entry that the server has already is treated like the line of any other file: compared, and perhaps replaced. */
   async #account(groups: readonly Group[], leftOut: readonly (readonly number[])[]): Promise<void> {
-    for (const [at, { database, records }] of groups.entries()) {
+    const present: SlotRecord[] = [];
+    for (const [at, { records }] of groups.entries()) {
       const indexes = new Set(leftOut[at]);
-      for (const [index, { entry, plain }] of records.entries()) {
-        if (!indexes.has(entry.type === "members" ? 0 : index)) this.#count(entry);
-        else if (plain !== undefined) await (await this.#plainOf(database)).put(plain);
-        else if (entry.type === "hold") {
-          const why = "this hold was not imported, because Quipu already has one of its counters";
-          this.#report.count({ key: shownText(entry.key), why, next: "left alone" });
-        }
+      for (const [index, record] of records.entries()) {
+        if (indexes.has(record.entry.type === "members" ? 0 : index)) present.push(record);
+        else this.#count(record.entry);
       }
     }
+    const conflicts = await Promise.all(
+      present.map(async ({ database, entry }) =>
+        conflictOf((await this.#plainOf(database)).target, entry, this.#options.overwrites),
+      ),
+    );
+    for (const [at, { database, entry, plain }] of present.entries()) {
+      const conflict = conflicts[at];
+      // A value that replaced another would belong to no grant, and so never expire.
+      const overwrites = this.#options.overwrites && !(entry.type === "key" && entry.grants.length > 0);
+      if (conflict !== undefined) this.#report.count(conflict);
+      else if (plain !== undefined) await (await this.#plainOf(database)).put(plain, overwrites);
+    }
+    await this.#finishPlain();
+  }
+
+  async #finishPlain(): Promise<void> {
     for (const plain of this.#plain.values()) await (await plain).finish();
   }
 

@@ -1,13 +1,14 @@
 /** Imports a CSV or JSON lines file as a stream. If any line is invalid or doubtful, nothing is imported. */
 import { invalidConfiguration } from "@quipu/core";
+import type { Target } from "./create-entry.ts";
 import { DumpImport } from "./import-dump.ts";
-import { type FileTarget, PlainImport } from "./import-plain.ts";
+import { PlainImport } from "./import-plain.ts";
 import { checkFile, readRecords, type RecordFile } from "./read-file.ts";
 import { Report } from "./report.ts";
 
 export interface FileImportOptions extends RecordFile {
   /** Connects to a database. It is called once for each. */
-  readonly targetOf: (database: number) => Promise<FileTarget>;
+  readonly targetOf: (database: number) => Promise<Target>;
   /** The database for a file that names none; 0 by default. */
   readonly database?: number;
   /** If true, the file's values replace different values in Quipu. */

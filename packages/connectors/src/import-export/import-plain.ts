@@ -1,38 +1,41 @@
 /** Imports keys, rules and plans with the commands that applications use, so every rule and permission applies. */
 import { decodeUtf8 } from "@quipu/protocol";
 import { hasCode, QuipuError } from "@quipu/core";
-import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
 import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { shownText } from "./entry.ts";
 import type { PlainRecord } from "./file-record.ts";
+import { hasRules, RuleImport } from "./import-rules.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
-import type { BoundedEntry, CustomerPlanRecord } from "./quipu-reader.ts";
+import type { BoundedEntry, CustomerPlanRecord, PlansRecord } from "./quipu-reader.ts";
 import type { Report } from "./report.ts";
 
 /** The reason reported for expired entries. */
 const expired = "entry whose expiresAtMs is in the past";
 
-export type FileTarget = Target & Pick<Client, "setRule">;
-
 export class PlainImport {
-  readonly target: FileTarget;
+  readonly target: Target;
   readonly #overwrites: boolean;
   readonly #report: Report;
   readonly #window = new Window(changesOpenMax);
+  readonly #rules: RuleImport;
+  /** The plans files that wait for those rules. Someone may have edited them. */
+  readonly #plans: PlansRecord[] = [];
   #wasPlan = false;
 
   /** If `overwrites`, the file's values replace different values in Quipu. */
-  constructor(target: FileTarget, overwrites: boolean, report: Report) {
+  constructor(target: Target, overwrites: boolean, report: Report) {
     this.target = target;
     this.#overwrites = overwrites;
     this.#report = report;
+    this.#rules = new RuleImport(target);
   }
 
   /** Resolves when the next record may follow. */
-  async put(record: PlainRecord): Promise<void> {
+  async put(record: PlainRecord, overwrites: boolean = this.#overwrites): Promise<void> {
     const report = this.#report;
+    if (!this.#rules.isEmpty && !hasRules(record)) await this.#setRules();
     // These commands keep no order with others, and a counter that follows needs the limits of its customer's plan.
     if (this.#wasPlan && !("plan" in record)) await this.#window.empty();
     this.#wasPlan = "plan" in record;
@@ -40,33 +43,37 @@ export class PlainImport {
     if ("value" in record) {
       report.read += 1;
       if (hasEnded(record, Date.now())) report.skipped = { [expired]: (report.skipped[expired] ?? 0) + 1 };
-      else this.#write(record);
+      else this.#write(record, overwrites);
       return;
     }
-    if ("plan" in record) this.#setPlan(record);
-    else if ("plans" in record) {
-      const words = ["Q.PLANS", "APPLY", JSON.stringify(record.plans)];
-      await this.target.bulk.runIdempotent(words).catch((error: unknown) => {
-        throw errorOfRule(record.plans.prefix, error);
-      });
-    } else if ("key" in record) this.#setOwn("Q.BOUND", record.key, record.properties);
-    else if ("customer" in record) this.#setOwn("Q.PERIOD", record.customer, record.properties);
-    else {
-      await this.target.setRule(record.rule, record.properties).catch((error: unknown) => {
-        throw errorOfRule(record.rule, error);
-      });
-    }
+    if ("plans" in record) this.#plans.push(record);
+    if (hasRules(record)) await this.#rules.add(record);
+    else if ("plans" in record) await this.#setRules();
+    else if ("plan" in record) this.#setPlan(record);
+    else if ("key" in record) this.#setOwn("Q.BOUND", record.key, record.properties);
+    else this.#setOwn("Q.PERIOD", record.customer, record.properties);
     report.rules += 1;
   }
 
   /** Waits for all records so far. */
-  finish(): Promise<void> {
-    return this.#window.empty();
+  async finish(): Promise<void> {
+    await this.#setRules();
+    await this.#window.empty();
   }
 
-  #write(entry: BoundedEntry): void {
+  async #setRules(): Promise<void> {
+    await this.#rules.finish().catch((error: unknown) => {
+      throw errorOf("the rules", error);
+    });
+    for (const { plans } of this.#plans.splice(0)) {
+      await this.target.bulk.runIdempotent(["Q.PLANS", "APPLY", JSON.stringify(plans)]).catch((error: unknown) => {
+        throw errorOfRule(plans.prefix, error);
+      });
+    }
+  }
+
+  #write(entry: BoundedEntry, overwrites: boolean): void {
     const { target } = this;
-    const overwrites = this.#overwrites;
     const creating = isField(entry) ? createField(target, entry, overwrites) : createBounded(target, entry, overwrites);
     const counted = creating.then((result) => this.#report.count(result));
     this.#window.add(counted, weightOf(entry));
@@ -102,8 +109,12 @@ function isRefusedPeriod(error: unknown): error is QuipuError {
 }
 
 function errorOfRule(name: string, error: unknown): unknown {
+  return errorOf(`the rule for ${name}`, error);
+}
+
+function errorOf(what: string, error: unknown): unknown {
   if (!(error instanceof QuipuError)) return error;
-  return new QuipuError(error.code, `cannot set the rule for ${name}: ${error.message}`, {
+  return new QuipuError(error.code, `cannot set ${what}: ${error.message}`, {
     outcome: error.outcome,
     cause: error,
   });

@@ -11,7 +11,7 @@ import {
   slotEntryCodec,
 } from "@quipu/state";
 import { databaseCount } from "quipudb/common/limits";
-import { readKeyRuleWords } from "quipudb/rules/rule-words";
+import { readKeyRuleWords, ruleText } from "quipudb/rules/rule-words";
 import { exportedUser } from "quipudb/users/users";
 import { z } from "zod";
 import { dumpSchemas, type KeyExtras, keyExtras, storedSchema } from "./dump-schemas.ts";
@@ -82,11 +82,13 @@ function untypedRecordOf(json: Record<string, unknown>, database: number, given:
     return slotRecord(database, { type: "keyRule", key: plain.key, rule }, plain);
   }
   if (stored === undefined) return { dump: "plain", database, plain };
-  if ("plans" in plain) {
-    if (unlessMalformed(() => decodeRules(stored)) === undefined) throw new LineProblem("stored: these are no plans");
-    return { dump: "plans", database, stored, plain };
+  if ("plans" in plain || "rule" in plain) {
+    const [rule, ...others] = unlessMalformed(() => decodeRules(stored))?.rules ?? [];
+    if (rule === undefined) throw new LineProblem("stored: these are no rules");
+    // If someone has edited the words, they count.
+    const isEdited = "rule" in plain && (plain.rule !== decodeUtf8(rule.prefix) || plain.properties !== ruleText(rule));
+    return { dump: "plain", database, plain: isEdited ? plain : { ...plain, stored: [rule, ...others] } };
   }
-  // If someone has edited the words, they count.
   return "customer" in plain && unlessMalformed(() => periodText(stored)) === plain.properties
     ? slotRecord(database, { type: "period", key: plain.customer, stored }, plain)
     : { dump: "plain", database, plain };

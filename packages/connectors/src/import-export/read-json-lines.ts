@@ -22,6 +22,7 @@ export async function* readJsonLines(file: InputFile): AsyncGenerator<readonly F
     yield lines.flatMap((line, index) => (line.trim() === "" ? [] : attempt(first + index, () => read(line))));
     next = first + lines.length;
   }
+  if (place === "start") yield [{ line: 1, content: new LineProblem("the file is empty; did its export fail?") }];
   if (place === "dump")
     yield [{ line: next, content: new LineProblem("the export is cut off: its last line is missing") }];
 }

@@ -44,6 +44,8 @@ function typed(type: keyof typeof dumpSchemas, entry: object, database?: number)
   return line({ type, ...(dumpSchemas[type].encode(fields as never) as object) }, database);
 }
 
+const storedOf = (rules: readonly Rule[]): string => storedSchema.encode(encodeRules({ version: 0, rules }));
+
 export const dumpEnd: string = line({ type: "end" });
 
 export function* headLines({ atMs, users, rules, scripts, shared }: DumpHead): Generator<string, void> {
@@ -53,10 +55,10 @@ export function* headLines({ atMs, users, rules, scripts, shared }: DumpHead): G
   for (const book of rules.filter(hasPlans)) {
     const own = rulesOfPlans(rules, book);
     for (const rule of own) others.delete(rule);
-    const stored = storedSchema.encode(encodeRules({ version: 0, rules: own }));
-    yield line({ ...(JSON.parse(decodeUtf8(book.plans.source)) as object), stored }, book.database);
+    yield line({ ...(JSON.parse(decodeUtf8(book.plans.source)) as object), stored: storedOf(own) }, book.database);
   }
-  for (const rule of others) yield line({ rule: decodeUtf8(rule.prefix), properties: ruleText(rule) }, rule.database);
+  for (const rule of others)
+    yield line({ rule: decodeUtf8(rule.prefix), properties: ruleText(rule), stored: storedOf([rule]) }, rule.database);
   for (const { source, owner } of scripts) yield typed("script", { source, owner });
   for (const entry of shared) yield typed(entry.type, entry);
 }

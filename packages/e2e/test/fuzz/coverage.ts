@@ -13,7 +13,7 @@ const alwaysRefused: Readonly<Record<string, string>> = {
   "object|freq": "Quipu does not count the reads of a key",
   "q.history": "the nodes of this test have no archive",
   "q.import|entries": "only an export has its bytes; the stored logs and the generated plans import some",
-  "q.import|plans": "only an export has its bytes",
+  "q.import|rules": "only an export has its bytes",
   "q.import|users": "only an export has its users",
 };
 

@@ -12,7 +12,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import { inOrder, storeGrants } from "@quipu/tables/counters/grant-list";
 import { type HoldContent, holdExpired, holdReleased, holdSettled } from "@quipu/tables/holds/hold";
 import { endAt } from "@quipu/tables/holds/hold-ends";
-import { planHoldOf } from "@quipu/tables/holds/pass";
+import { decodePass, encodePass, outlastsFlush, planHoldOf } from "@quipu/tables/holds/pass";
 import { type KeyRule, packKeyRule } from "@quipu/tables/rules/key-rule";
 import { planNumber } from "@quipu/tables/rules/plans";
 import type { State } from "@quipu/tables/state";
@@ -127,7 +127,7 @@ class Loader {
         );
         return true;
       case "endedPass":
-        holds.closed.addReceipt(database, entry.key, entry.pass, entry.user, this.#kept(entry.untilMs));
+        this.#endedPass(entry);
         return true;
       case "reply":
         this.#reply(entry);
@@ -241,6 +241,14 @@ class Loader {
     });
   }
 
+  /** A lapsed pass is a hold, and gets the time that it had left. Its part must stay as long, or a report books it again. */
+  #endedPass({ key, pass, user, untilMs }: SlotEntryOf<"endedPass">): void {
+    const { closed } = this.#state.holds;
+    if (!outlastsFlush(key, pass)) return closed.addReceipt(this.#database, key, pass, user, this.#kept(untilMs));
+    const keptUntilMs = untilMs + this.#ageMs;
+    closed.addReceipt(this.#database, key, encodePass({ ...decodePass(pass), keptUntilMs }), user, keptUntilMs);
+  }
+
   /** Postpones the end of an ended hold or a receipt, but not beyond that of the entry that may replace it next. */
   #kept(untilMs: number): number {
     const { logTimeMs, limits } = this.#state;
@@ -258,10 +266,15 @@ class Loader {
 const tokensSkipped = 2 ** 40;
 /** Tokens stay safe integers. */
 const tokenMax = 2 ** 52;
+const clientDatabases = Array.from({ length: systemDatabase }, (_, database) => database);
 
 export function loadSharedEntry({ fencingTokens, sessions, counters, logTimeMs }: State, entry: SharedEntry): void {
   if (entry.type === "token") fencingTokens.raiseTo(Math.min(entry.token, tokenMax) + tokensSkipped);
-  else if (entry.type === "ruleHistory") counters.rules.importHistory(entry.history);
+  else if (entry.type === "ruleHistory")
+    counters.rules.importHistory(
+      entry.history,
+      clientDatabases.some((each) => counters.databaseSize(each) > 0),
+    );
   else if (entry.expiresAtMs > logTimeMs && sessions.find(entry.name, entry.expiresAtMs) < 0)
     sessions.revoke(sessions.add(entry.name, entry.expiresAtMs));
 }

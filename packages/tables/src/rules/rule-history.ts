@@ -19,7 +19,7 @@ export interface RuleHistory {
   readonly retention: EarlierRetention;
   readonly keptSince: KeptSince;
   readonly floors: Floors;
-  /** The windows that remember a change, as rules without other properties. */
+  /** If some windows remember a change, all windows, as rules without other properties. */
   readonly windows: RuleList;
 }
 
@@ -44,7 +44,9 @@ export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory
 }
 
 export function changedWindowsOf({ rules }: RuleList): RuleList {
-  const changed = rules.filter(({ window }) => (window?.previous ?? window?.forgottenAtMs) !== undefined);
+  const hasChanges = rules.some(({ window }) => (window?.previous ?? window?.forgottenAtMs) !== undefined);
+  // An entry that remembers no change keeps its keys from inheriting one.
+  const changed = rules.filter(({ window }) => hasChanges && window !== undefined);
   return { version: 0, rules: changed.map(({ database, prefix, window = null }) => ({ database, prefix, window })) };
 }
 

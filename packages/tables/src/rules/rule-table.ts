@@ -125,12 +125,13 @@ export class RuleTable implements StateTable, TrackedEntries {
     return { retention: this.#before, keptSince, floors, windows: changedWindowsOf(this.listInForce) };
   }
 
-  /** Adds the history of an export, whose rules have been set. */
-  importHistory(history: RuleHistory): void {
+  /** Adds the history of an export, whose rules have been set. For a shard without keys, that was no change of retention. */
+  importHistory(history: RuleHistory, hasKeys: boolean): void {
     if (!this.isPresent() && history.floors.length === 0) return;
     this.tracker.beforeChange(0);
     const keptSince = earlierOf(this.keptSince, history.keptSince);
-    this.#takeHistory({ ...joinedHistory(this.history, history), keptSince });
+    const joined = joinedHistory(this.history, history);
+    this.#takeHistory({ ...joined, keptSince, retention: hasKeys ? joined.retention : history.retention });
     this.#take(this.given, withChangedWindows(this.#set, history.windows));
   }
 

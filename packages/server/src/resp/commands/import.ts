@@ -9,14 +9,17 @@ import {
   numberOf,
   type Operation,
   readOperation,
+  type Rule,
+  rulesOfPlans,
   withImportedPlans,
 } from "@quipu/state";
-import { type CommandArguments, Refusal } from "@quipu/state/redis";
+import { type CommandArguments, isWord, Refusal } from "@quipu/state/redis";
 import { errorOf } from "../../common/outcome-values.ts";
 import { commandRows, container } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { handlerOf } from "../base/deferred-reply.ts";
 import { replying } from "../base/item-reply.ts";
+import { withRule } from "./rules.ts";
 
 const importedTypes: readonly Operation["type"][] = ["importSlot", "importShared", "loadScript"];
 /** The most operations of one request: one for each slot. */
@@ -59,13 +62,22 @@ function importEntries(connection: RespConnection, args: CommandArguments): Prom
   return Promise.allSettled(answers).then(() => Promise.all(answers));
 }
 
-function importPlans({ server }: RespConnection, args: CommandArguments): Promise<number> {
-  const { rules = [] } = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array))) ?? {};
-  const [book, ...others] = rules.filter(hasPlans);
-  if (book === undefined || others.length > 0 || rules.some(({ database }) => database !== book.database))
-    throw malformed();
-  const change = withImportedPlans(book, rules);
-  return changeRules(server, { database: book.database, change, force: true }).then(Number);
+function importRules({ server, client }: RespConnection, args: CommandArguments): Promise<number> {
+  const { database } = client;
+  const given = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array)))?.rules;
+  const force = args.length === 4 && isWord(args[3] as Uint8Array, "force");
+  if (given === undefined || (args.length > 3 && !force)) throw malformed();
+  const rules = given.map((rule) => ({ ...rule, database }));
+  const others = new Set(rules);
+  const changes = rules.filter(hasPlans).map((book) => {
+    const own = rulesOfPlans(rules, book);
+    for (const rule of own) others.delete(rule);
+    return withImportedPlans(book, own);
+  });
+  for (const rule of others)
+    changes.push((present) => withRule(present, rule, { properties: rule, window: undefined }, 0));
+  const change = (present: readonly Rule[]): readonly Rule[] => changes.reduce((all, each) => each(all), present);
+  return changeRules(server, { database, change, force }).then(Number);
 }
 
 const ofImport = { group: "quipu", since: "2.0.0" } as const;
@@ -84,12 +96,12 @@ export const importCommands: readonly CommandEntry[] = [
         action: replying(importEntries),
       },
       {
-        name: "q.import|plans",
-        syntax: "bytes",
+        name: "q.import|rules",
+        syntax: "bytes [FORCE]",
         flags,
-        summary: "Add the plans of a prefix, with the limits that they used to have",
+        summary: "Set rules and plans in one change",
         complexity: "O(N) where N is the number of rules",
-        action: replying(importPlans),
+        action: replying(importRules),
       },
       {
         name: "q.import|users",

@@ -52,10 +52,10 @@ function setRule(connection: RespConnection, args: CommandArguments): void {
 /**
  * Returns the rules with the named properties of one rule changed. A window without a time zone keeps the current zone.
  */
-function withRule(
+export function withRule(
   rules: readonly Rule[],
   name: Pick<Rule, "database" | "prefix">,
-  { properties, window }: RuleWords,
+  { properties, window }: Omit<RuleWords, "force">,
   nowMs: number,
 ): readonly Rule[] {
   const isThis = isAt(name.prefix);
