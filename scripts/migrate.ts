@@ -15,6 +15,7 @@ import {
   copyOfStandby,
   copyStopped,
   isDataDirectory,
+  requireStopped,
   restoredAtMsOf,
 } from "./migrate/old-data.ts";
 import { readSharedLog } from "./migrate/shared-log.ts";
@@ -81,6 +82,7 @@ async function migrate(): Promise<void> {
   for (const source of sources) for (const written of [target, file]) requireOutside(written, source);
   requireOutside(file, target);
   const ofStandby = copyOfStandby(old);
+  if (ofStandby !== undefined) requireStopped(old);
   const from = ofStandby ?? old;
   const isBackup = !isDataDirectory(from);
   if (endpoints !== undefined && (isBackup || also.length > 0))
@@ -120,14 +122,19 @@ async function migrate(): Promise<void> {
   const exported = await writeExport(build, { directories, sharedLog, file, forgetsHttpKeys, restoredAtMs });
   const { notes, needsLogin } = exported;
   for (const copy of directories) rmSync(copy, { recursive: true });
+  const requireUnchanged = async (): Promise<void> => {
+    for (const check of checks) check();
+    await sharedLog?.requireUnchanged();
+  };
+  // The export stays if the import fails, so it must be fit for use by then.
+  await requireUnchanged();
+  if (notes.length > 0) console.log(`\nWhat differs:\n${notes.map((note) => `- ${note}`).join("\n")}\n`);
   step = "import";
   await importInto(directory.data, file, exported);
   step = "check";
-  for (const requireUnchanged of checks) requireUnchanged();
-  await sharedLog?.requireUnchanged();
+  await requireUnchanged();
   directory.complete();
   step = "done";
-  if (notes.length > 0) console.log(`\nWhat differs:\n${notes.map((note) => `- ${note}`).join("\n")}`);
   const login = needsLogin ? " --admin-secret-file FILE" : "";
   console.log(`\nThe data is in ${target}. Start it with: quipu start --data ${target}${login}`);
   console.log(`For another cluster, run quipu import ${file} --users keep. Otherwise delete that file.`);

@@ -162,11 +162,14 @@ function filesIn(directory: string, folder: string = ""): readonly string[] {
 }
 
 /** Taking the real lock would change the directory, so this relies on the file that describes its holder. */
-function requireStopped(directory: string): void {
+export function requireStopped(directory: string): void {
   const file = path.join(directory, "lock");
   if (!existsSync(file)) return;
   const { pid, host } = JSON.parse(readFileSync(file, "utf8") || "{}") as { pid?: number; host?: string };
-  if (pid === undefined || host !== hostname() || !isAlive(pid)) return;
+  if (pid === undefined) return;
+  if (host !== hostname())
+    throw inUse(`a server on ${host} has not released ${directory}. Stop it first. If it has stopped, delete ${file}`);
+  if (!isAlive(pid)) return;
   throw inUse(
     `${directory} is in use by process ${pid}. Stop that server first. If the process isn't Quipu, delete ${file}`,
   );

@@ -86,6 +86,13 @@ export async function writeExport(
     const migration = { build, requests, notes, shardCount, writers, forgetsHttpKeys };
     endOpenTransactions(build, states);
     noteSystemEntries(notes, states[0] as OldState);
+    if (build.commit !== "5c64e61b")
+      notes.add(
+        "The old data doesn't record the server's settings. If it had an admin's secret or tokens, set a login again.",
+      );
+    const limited = users.filter(({ isAdmin, write }) => !isAdmin && write.length > 0).map(({ name }) => name);
+    if (build.commit === "26efaf5e" && limited.length > 0)
+      notes.add(`Q.BOUND now needs the right --rules (quipu user add). These users lack it: ${limited.join(", ")}.`);
     needsLogin = users.length > 0 || settingsOf(states[0] as OldState).includes("login");
     const { rules, periods } = convertBillingDays(migration, states, newestRules(states));
     const atMs = Math.max(restoredAtMs, ...states.map(({ logTimeMs }) => logTimeMs));
@@ -151,12 +158,12 @@ function scriptsOf(states: readonly OldState[]): DumpHead["scripts"] {
 
 function sharedOf(migration: Migration, states: readonly OldState[]): readonly SharedEntry[] {
   const entries: SharedEntry[] = [];
-  const earlier = states
-    .flatMap(({ counters }) => counters.rules?.earlierRetention ?? [])
-    .filter(({ untilMs }) => untilMs > 0);
-  if (earlier.length > 0) {
-    const untilMs = Math.max(...earlier.map((each) => each.untilMs));
-    const retention = { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) };
+  const all = states.flatMap(({ counters }) => counters.rules?.earlierRetention ?? []);
+  if (all.length > 0) {
+    const earlier = all.filter(({ untilMs }) => untilMs > 0);
+    const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
+    const shortestMs = untilMs === 0 ? 0 : Math.min(...earlier.map((each) => each.shortestMs));
+    const retention = { untilMs, shortestMs };
     entries.push({
       type: "ruleHistory",
       history: { retention, keptSince: [], floors: [], windows: { version: 0, rules: [] } },
