@@ -21,7 +21,14 @@ async function openPair(name: string, shards = 1) {
     const { problems, badLines } = JSON.parse(stdout) as { problems: { key: string; why: string }[]; badLines: object };
     return { code, problems: Object.fromEntries(problems.map(({ key, why }) => [key, why])), badLines };
   };
-  return { atSource, atCopy, file, importWith, exportNow: (flag = "") => exportTo(source, `${file} ${flag}`.trim()) };
+  return {
+    atSource,
+    atCopy,
+    copy,
+    file,
+    importWith,
+    exportNow: (flag = "") => exportTo(source, `${file} ${flag}`.trim()),
+  };
 }
 
 test.each(["", "--database 0"])("nested rules keep their windows, in whatever order they changed: %s", async (flag) => {
@@ -75,6 +82,20 @@ test("a window of a fixed length keeps the offset that its zone had", async () =
   expect(await importWith()).toMatchObject({ code: 0 });
   await fill(atCopy, ["INCR use:a"]);
   expect(Number(await atCopy("PEXPIRETIME", "use:a")) % 3_600_000).toBe(1_800_000);
+});
+
+test("a written rule keeps the server's zone, and FORCE holds only for its own line", async () => {
+  const { atCopy, file, importWith, copy } = await openPair("written");
+  await fill(atCopy, ["Q.RULE SET day: EVERY day ZONE Europe/Berlin", "MSET a -1 b -1"]);
+  const write = (rules: object) => {
+    const lines = Object.entries(rules).map(([rule, properties]) => JSON.stringify({ rule, properties }));
+    writeFileSync(file, lines.join("\n"));
+  };
+  write({ "day:": "MAX 9 EVERY day", a: "MIN 0 FORCE" });
+  expect(await importWith()).toMatchObject({ code: 0 });
+  expect(String(await atCopy("Q.RULE", "LIST", "day:"))).toContain("MAX 9 EVERY day ZONE Europe/Berlin");
+  write({ a: "MIN 1 FORCE", b: "MIN 0" });
+  expect((await quipu(copy, `import ${file}`)).stderr).toContain("1 counter breaks the rule: b");
 });
 
 test("after a rehearsal, keys that lack a later grant or window are named, and credit doesn't become permanent", async () => {

@@ -35,7 +35,7 @@ export class PlainImport {
   /** Resolves when the next record may follow. */
   async put(record: PlainRecord, overwrites: boolean = this.#overwrites): Promise<void> {
     const report = this.#report;
-    if (!this.#rules.isEmpty && !hasRules(record)) await this.#setRules();
+    if (this.#rules.count > 0 && !this.#rules.takes(record)) await this.finish();
     // These commands keep no order with others, and a counter that follows needs the limits of its customer's plan.
     if (this.#wasPlan && !("plan" in record)) await this.#window.empty();
     this.#wasPlan = "plan" in record;
@@ -47,8 +47,8 @@ export class PlainImport {
       return;
     }
     if ("plans" in record) this.#plans.push(record);
-    if (hasRules(record)) await this.#rules.add(record);
-    else if ("plans" in record) await this.#setRules();
+    if (hasRules(record)) this.#rules.add(record);
+    else if ("plans" in record) await this.finish();
     else if ("plan" in record) this.#setPlan(record);
     else if ("key" in record) this.#setOwn("Q.BOUND", record.key, record.properties);
     else this.#setOwn("Q.PERIOD", record.customer, record.properties);
@@ -57,11 +57,7 @@ export class PlainImport {
 
   /** Waits for all records so far. */
   async finish(): Promise<void> {
-    await this.#setRules();
     await this.#window.empty();
-  }
-
-  async #setRules(): Promise<void> {
     await this.#rules.finish().catch((error: unknown) => {
       throw errorOf("the rules", error);
     });

@@ -2,9 +2,7 @@
  * Sets the prefix rules that follow each other in a file, in one change. One at a time, a rule could be invalid without
  * the others, and its windows would count as a change from the inherited ones.
  */
-import { encodeUtf8 } from "@quipu/protocol";
 import { encodeRules, type Rule, rulesMax } from "@quipu/state";
-import { readRuleWords } from "quipudb/rules/rule-words";
 import type { Target } from "./create-entry.ts";
 import type { PlainRecord, RuleRecord, StoredPlansRecord } from "./file-record.ts";
 
@@ -14,36 +12,39 @@ export function hasRules(record: PlainRecord): record is RuleRecord | StoredPlan
 
 export class RuleImport {
   readonly #target: Target;
-  readonly #rules: Rule[] = [];
+  readonly #stored: Rule[] = [];
+  readonly #written: RuleRecord[] = [];
   #isForced = false;
 
   constructor(target: Target) {
     this.#target = target;
   }
 
-  get isEmpty(): boolean {
-    return this.#rules.length === 0;
+  get count(): number {
+    return this.#stored.length + this.#written.length;
   }
 
-  async add(record: RuleRecord | StoredPlansRecord): Promise<void> {
-    const { rules, force } = rulesOf(record);
-    if (this.#rules.length + rules.length > rulesMax) await this.finish();
-    this.#rules.push(...rules);
-    this.#isForced ||= force;
+  /** False if the record needs a change of its own. `FORCE` holds for a whole change. */
+  takes(record: PlainRecord): boolean {
+    return (
+      hasRules(record) && isForced(record) === this.#isForced && this.count + (record.stored?.length ?? 1) <= rulesMax
+    );
+  }
+
+  add(record: RuleRecord | StoredPlansRecord): void {
+    this.#isForced = isForced(record);
+    if (record.stored === undefined) this.#written.push(record as RuleRecord);
+    else this.#stored.push(...record.stored);
   }
 
   async finish(): Promise<void> {
-    if (this.isEmpty) return;
-    const stored = encodeRules({ version: 0, rules: this.#rules.splice(0) });
-    const force = this.#isForced ? ["FORCE"] : [];
-    this.#isForced = false;
-    await this.#target.bulk.runIdempotent(["Q.IMPORT", "RULES", stored, ...force]);
+    if (this.count === 0) return;
+    const stored = encodeRules({ version: 0, rules: this.#stored.splice(0) });
+    const written = this.#written.splice(0).flatMap(({ rule, properties }) => [rule, properties]);
+    await this.#target.bulk.runIdempotent(["Q.IMPORT", "RULES", stored, ...written]);
   }
 }
 
-function rulesOf(record: RuleRecord | StoredPlansRecord): { readonly rules: readonly Rule[]; readonly force: boolean } {
-  if ("plans" in record) return { rules: record.stored, force: true };
-  if (record.stored !== undefined) return { rules: record.stored, force: false };
-  const { properties, force } = readRuleWords(record.properties.split(" ").map(encodeUtf8), 0, Date.now());
-  return { rules: [{ database: 0, prefix: encodeUtf8(record.rule), ...properties }], force };
+function isForced(record: RuleRecord | StoredPlansRecord): boolean {
+  return "rule" in record && /(?:^| )FORCE(?: |$)/i.test(record.properties);
 }

@@ -4,6 +4,7 @@ import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import {
   decodeRules,
   defaultLimits,
+  hasPlans,
   isValidEntry,
   type SharedEntry,
   sharedEntryCodec,
@@ -85,6 +86,7 @@ function untypedRecordOf(json: Record<string, unknown>, database: number, given:
   if ("plans" in plain || "rule" in plain) {
     const [rule, ...others] = unlessMalformed(() => decodeRules(stored))?.rules ?? [];
     if (rule === undefined) throw new LineProblem("stored: these are no rules");
+    if ("rule" in plain && (others.length > 0 || hasPlans(rule))) throw new LineProblem("stored: this is not one rule");
     // If someone has edited the words, they count.
     const isEdited = "rule" in plain && (plain.rule !== decodeUtf8(rule.prefix) || plain.properties !== ruleText(rule));
     return { dump: "plain", database, plain: isEdited ? plain : { ...plain, stored: [rule, ...others] } };

@@ -43,17 +43,22 @@ export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory
   };
 }
 
+const remembersChange = ({ window }: Rule): boolean => (window?.previous ?? window?.forgottenAtMs) !== undefined;
+
 export function changedWindowsOf({ rules }: RuleList): RuleList {
-  const hasChanges = rules.some(({ window }) => (window?.previous ?? window?.forgottenAtMs) !== undefined);
+  const hasChanges = rules.some(remembersChange);
   // An entry that remembers no change keeps its keys from inheriting one.
   const changed = rules.filter(({ window }) => hasChanges && window !== undefined);
   return { version: 0, rules: changed.map(({ database, prefix, window = null }) => ({ database, prefix, window })) };
 }
 
-/** Returns the rules in force with the changes that `windows` remember, wherever they have the same windows. */
-export function withChangedWindows(inForce: RuleSet, windows: RuleList): RuleSet {
+/**
+ * Returns the rules in force with the changes that `windows` remember, wherever they have the same windows. If `keepsOwn`,
+ * a window that remembers none replaces nothing.
+ */
+export function withChangedWindows(inForce: RuleSet, windows: RuleList, keepsOwn: boolean): RuleSet {
   const rules: Rule[] = [...inForce.list.rules];
-  for (const { database, prefix, window = null } of windows.rules) {
+  for (const { database, prefix, window = null } of keepsOwn ? windows.rules.filter(remembersChange) : windows.rules) {
     const present = window?.forgottenAtMs === undefined ? window : null;
     if (!isSameWindow(inForce.ruleFor(database, prefix).window, present)) continue;
     const at = rules.findIndex((rule) => rule.database === database && compareBytes(rule.prefix, prefix) === 0);

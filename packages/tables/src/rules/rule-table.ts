@@ -132,7 +132,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     const keptSince = earlierOf(this.keptSince, history.keptSince);
     const joined = joinedHistory(this.history, history);
     this.#takeHistory({ ...joined, keptSince, retention: hasKeys ? joined.retention : history.retention });
-    this.#take(this.given, withChangedWindows(this.#set, history.windows));
+    this.#take(this.given, withChangedWindows(this.#set, history.windows, hasKeys));
   }
 
   #takeHistory({ retention, keptSince, floors }: RuleHistory): void {

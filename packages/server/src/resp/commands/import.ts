@@ -1,7 +1,7 @@
 /** `Q.IMPORT`, with which `quipu import` loads a complete export (docs/design/export.md#importing). */
 import { ByteReader, unlessMalformed } from "@quipu/core";
-import { decodeUtf8 } from "@quipu/protocol";
-import { changeRules, submit } from "@quipu/shard";
+import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
+import { changeRules, presentMsOf, submit } from "@quipu/shard";
 import {
   decodeRules,
   hasPlans,
@@ -13,8 +13,9 @@ import {
   rulesOfPlans,
   withImportedPlans,
 } from "@quipu/state";
-import { type CommandArguments, isWord, Refusal } from "@quipu/state/redis";
+import { type CommandArguments, Refusal } from "@quipu/state/redis";
 import { errorOf } from "../../common/outcome-values.ts";
+import { checkPrefix, readRuleWords } from "../../rules/rule-words.ts";
 import { commandRows, container } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { handlerOf } from "../base/deferred-reply.ts";
@@ -62,20 +63,35 @@ function importEntries(connection: RespConnection, args: CommandArguments): Prom
   return Promise.allSettled(answers).then(() => Promise.all(answers));
 }
 
+/** Takes rules in their stored form, then pairs of a prefix and the words of `Q.RULE SET`. */
 function importRules({ server, client }: RespConnection, args: CommandArguments): Promise<number> {
   const { database } = client;
-  const given = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array)))?.rules;
-  const force = args.length === 4 && isWord(args[3] as Uint8Array, "force");
-  if (given === undefined || (args.length > 3 && !force)) throw malformed();
-  const rules = given.map((rule) => ({ ...rule, database }));
+  const stored = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array)))?.rules;
+  if (stored === undefined || args.length % 2 === 0) throw malformed();
+  const rules = stored.map((rule) => ({ ...rule, database }));
   const others = new Set(rules);
   const changes = rules.filter(hasPlans).map((book) => {
     const own = rulesOfPlans(rules, book);
     for (const rule of own) others.delete(rule);
     return withImportedPlans(book, own);
   });
+  const nowMs = presentMsOf(server.replica);
   for (const rule of others)
-    changes.push((present) => withRule(present, rule, { properties: rule, window: undefined }, 0));
+    changes.push((present) => withRule(present, rule, { properties: rule, window: undefined }, nowMs));
+  let force = false;
+  for (let at = 3; at < args.length; at += 2) {
+    const prefix = new Uint8Array(args[at] as Uint8Array);
+    checkPrefix(decodeUtf8(prefix));
+    const words = readRuleWords(
+      decodeUtf8(args[at + 1] as Uint8Array)
+        .split(" ")
+        .map(encodeUtf8),
+      0,
+      nowMs,
+    );
+    force ||= words.force;
+    changes.push((present) => withRule(present, { database, prefix }, words, nowMs));
+  }
   const change = (present: readonly Rule[]): readonly Rule[] => changes.reduce((all, each) => each(all), present);
   return changeRules(server, { database, change, force }).then(Number);
 }
@@ -97,7 +113,7 @@ export const importCommands: readonly CommandEntry[] = [
       },
       {
         name: "q.import|rules",
-        syntax: "bytes [FORCE]",
+        syntax: "bytes [prefix properties [prefix properties ...]]",
         flags,
         summary: "Set rules and plans in one change",
         complexity: "O(N) where N is the number of rules",
