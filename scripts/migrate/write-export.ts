@@ -3,7 +3,7 @@ import { closeSync, fsyncSync, openSync, writeFileSync } from "node:fs";
 import { type DumpHead, dumpEnd, entryLines, headLines } from "@quipu/connectors/import-export/write-dump";
 import { stringOfBytes } from "@quipu/core";
 import { keySlot, slotCount } from "@quipu/routing";
-import { type ExportedEntry, type SharedEntry, systemDatabase } from "@quipu/state";
+import { type ExportedEntry, retentionsOf, type SharedEntry, systemDatabase } from "@quipu/state";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { grantReceipt, holdOpen, partMark } from "@quipu/tables/holds/hold";
 import { closedHoldPrefix, idempotencyPrefix, nameOffset } from "@quipu/tables/retained/retained-entry";
@@ -157,18 +157,19 @@ function scriptsOf(states: readonly OldState[]): DumpHead["scripts"] {
 }
 
 function sharedOf(migration: Migration, states: readonly OldState[]): readonly SharedEntry[] {
-  const entries: SharedEntry[] = [];
-  const all = states.flatMap(({ counters }) => counters.rules?.earlierRetention ?? []);
-  if (all.length > 0) {
-    const earlier = all.filter(({ untilMs }) => untilMs > 0);
-    const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
-    const shortestMs = untilMs === 0 ? 0 : Math.min(...earlier.map((each) => each.shortestMs));
-    const retention = { untilMs, shortestMs };
-    entries.push({
-      type: "ruleHistory",
-      history: { retention, keptSince: [], floors: [], windows: { version: 0, rules: [] } },
-    });
-  }
+  const earlier = states
+    .flatMap(({ counters }) => counters.rules?.earlierRetention ?? [])
+    .filter(({ untilMs }) => untilMs > 0);
+  const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
+  const shortestMs = untilMs === 0 ? 0 : Math.min(...earlier.map((each) => each.shortestMs));
+  const history = {
+    retention: { untilMs, shortestMs },
+    retentions: retentionsOf({ version: 0, rules: newestRules(states) }),
+    keptSince: [],
+    floors: [],
+    windows: { version: 0, rules: [] },
+  };
+  const entries: SharedEntry[] = [{ type: "ruleHistory", history }];
   let token = 0;
   const sessions = new Map<string, { readonly name: Uint8Array; readonly expiresAtMs: number }>();
   for (const { fencingTokens, sessions: table } of states) {

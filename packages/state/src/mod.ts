@@ -238,7 +238,7 @@ export { hasPlans, type Head, headsOf, keepingPlans, refuseHarmToPlans } from ".
 export { type Census, type CensusRequest, CustomerSearch, type LoweredLimit } from "./searches/customer-search.ts";
 export { compareFirst, joinListedHolds } from "./holds/listed-holds.ts";
 export { isValidEntry } from "./dump/check-entry.ts";
-export { ruleHistoryCodec } from "@quipu/tables/rules/rule-history";
+export { retentionsOf, ruleHistoryCodec } from "@quipu/tables/rules/rule-history";
 export {
   exportedMark,
   type SharedEntry,

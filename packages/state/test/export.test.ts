@@ -231,18 +231,40 @@ test("the shared part of a lapsed pass stays as long as that pass, however old t
   expect([target.rows().total?.left, target.rows(":shared").pool?.left]).toEqual([8_950, 8_950]);
 });
 
-test.each([
-  ["no change of retention for a shard without keys", [], false],
-  ["one for a shard that may have forgotten keys of its own", [add("a", 1)], true],
-])("the imported rules are %s", (_, commands, mayBeForgotten) => {
-  const list = { version: 1, rules: [{ database: 0, prefix: bytes("stock:"), retentionMs: 7 * dayMs }] };
-  const { history } = benchAfter().machine.rules;
-  const target = benchAfter(...commands);
-  target.tick(30 * dayMs);
-  target.run({ type: "adoptRules", database: null, list });
-  target.run({ type: "importShared", database: null, entries: [{ type: "ruleHistory", history }] });
-  const { rules, logTimeMs } = target.machine;
-  expect(rules.mayBeForgotten(logTimeMs - 2 * dayMs, logTimeMs, dayMs)).toBe(mayBeForgotten);
+describe("after an import, a request of two days ago that has no stored reply", () => {
+  const week = [{ database: 0, prefix: bytes("stock:"), retentionMs: 7 * dayMs }];
+  const adopt = (version: number, rules = week): Command => ({
+    type: "adoptRules",
+    database: null,
+    list: { version, rules },
+  });
+  const importOf = (source: Bench): Command => {
+    const whole = new ClusterExport();
+    whole.note(source.machine);
+    return { type: "importShared", database: null, entries: whole.shared };
+  };
+  const withoutRules = () => importOf(benchAfter());
+  const withWeek = () => [adopt(1), importOf(benchAfter(adopt(1)))];
+  const once = { type: "once", id: bytes("pay"), retentionMs: dayMs, forgetsRefusals: true } as const;
+  const request: Command = { ...once, bornAtMs: 28 * dayMs, command: add("stock:a", 1) };
+
+  test.each<[string, () => Command[], () => Command[], boolean]>([
+    ["is applied by a new shard", () => [], withWeek, true],
+    ["is applied by a shard with keys that has never stored a reply", () => [add("a", 1)], withWeek, true],
+    ["is refused by a shard that has applied it", () => [request], withWeek, false],
+    ["is refused by a shard that has applied it, and was emptied", () => [request, flush], withWeek, false],
+    ["is refused if an earlier import may have brought it", () => [withoutRules(), flush], withWeek, false],
+    ["is refused if the source had a shorter retention", () => [adopt(1)], () => [withoutRules()], false],
+  ])("%s", (_, earlier, imported, isApplied) => {
+    const target = benchAfter();
+    const isRule = ({ type }: Command): boolean => type === "adoptRules";
+    for (const command of earlier().filter(isRule)) target.run(command);
+    target.tick(28 * dayMs);
+    for (const command of earlier().filter((each) => !isRule(each))) target.run(command);
+    target.tick(2 * dayMs);
+    for (const command of imported()) target.run(command);
+    expect(target.run(request)).toEqual(isApplied ? "1" : "IDEMPOTENCY_EXPIRED");
+  });
 });
 
 describe("an edited entry is refused", () => {

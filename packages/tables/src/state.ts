@@ -99,7 +99,7 @@ export class State implements EndContext, Meta {
   /**
    * The smallest lag behind log time of any stored idempotency key that has a time. Never increases. It stays large if
    * log time has been ahead of all clients from the start, and then distinguishes their fresh keys from forgotten ones
-   * (apply-once.ts).
+   * (apply-once.ts). It is infinite until the shard has stored such a key, or has taken an import.
    */
   keyLagMs: number = Infinity;
   /** True while the tables contain expired keys or grants, or keys that do not have their window yet: see overdue.ts. */

@@ -15,6 +15,7 @@ import { endAt } from "@quipu/tables/holds/hold-ends";
 import { decodePass, encodePass, outlastsFlush, planHoldOf } from "@quipu/tables/holds/pass";
 import { type KeyRule, packKeyRule } from "@quipu/tables/rules/key-rule";
 import { planNumber } from "@quipu/tables/rules/plans";
+import type { RuleHistory } from "@quipu/tables/rules/rule-history";
 import type { State } from "@quipu/tables/state";
 import { findForRead } from "../access/overdue.ts";
 import { putField } from "../access/put-content.ts";
@@ -268,13 +269,21 @@ const tokensSkipped = 2 ** 40;
 const tokenMax = 2 ** 52;
 const clientDatabases = Array.from({ length: systemDatabase }, (_, database) => database);
 
-export function loadSharedEntry({ fencingTokens, sessions, counters, logTimeMs }: State, entry: SharedEntry): void {
+export function loadSharedEntry(state: State, entry: SharedEntry): void {
+  const { fencingTokens, sessions, logTimeMs } = state;
   if (entry.type === "token") fencingTokens.raiseTo(Math.min(entry.token, tokenMax) + tokensSkipped);
-  else if (entry.type === "ruleHistory")
-    counters.rules.importHistory(
-      entry.history,
-      clientDatabases.some((each) => counters.databaseSize(each) > 0),
-    );
+  else if (entry.type === "ruleHistory") loadRuleHistory(state, entry.history);
   else if (entry.expiresAtMs > logTimeMs && sessions.find(entry.name, entry.expiresAtMs) < 0)
     sessions.revoke(sessions.add(entry.name, entry.expiresAtMs));
+}
+
+function loadRuleHistory(state: State, history: RuleHistory): void {
+  const { counters, keyLagMs, clockMs, limits } = state;
+  counters.rules.importHistory(history, {
+    hasKeys: clientDatabases.some((each) => counters.databaseSize(each) > 0),
+    hasStoredReplies: keyLagMs !== Infinity,
+    bornUntilMs: clockMs + limits.idempotencyBornAheadMaxMs,
+  });
+  // From now on, the shard answers for the requests of the source, whose lag is unknown.
+  state.keyLagMs = Math.min(keyLagMs, Number.MAX_SAFE_INTEGER);
 }

@@ -46,7 +46,7 @@ export class ClusterExport {
 
   /** The entries for every shard. They must follow the rules. */
   get shared(): readonly SharedEntry[] {
-    const history = this.#rules.version > 0 || this.#history?.floors.length !== 0 ? this.#history : undefined;
+    const history = this.#history;
     return [
       ...(history === undefined ? [] : [{ type: "ruleHistory", history } as const]),
       ...(this.#token === 0 ? [] : [{ type: "token", token: this.#token } as const]),

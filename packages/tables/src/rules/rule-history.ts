@@ -17,6 +17,8 @@ export interface EarlierRetention {
 
 export interface RuleHistory {
   readonly retention: EarlierRetention;
+  /** The present retentions, as rules without other properties. A target with other rules counts them as earlier ones. */
+  readonly retentions: RuleList;
   readonly keptSince: KeptSince;
   readonly floors: Floors;
   /** If some windows remember a change, all windows, as rules without other properties. */
@@ -25,22 +27,31 @@ export interface RuleHistory {
 
 export const ruleHistoryCodec: Codec<RuleHistory> = codec.struct<RuleHistory>({
   retention: codec.struct<EarlierRetention>({ untilMs: codec.varint, shortestMs: codec.varint }),
+  retentions: rulesCodec,
   keptSince: keptSinceCodec,
   floors: floorsCodec,
   windows: rulesCodec,
 });
 
-/** Returns the history of two shards together. They have the same rules, so the windows of either will do. */
+/** Returns the history of two shards together. They have the same rules, so the retentions and windows of either will do. */
 export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory {
   const earlier = [one.retention, other.retention].filter(({ untilMs }) => untilMs > 0);
   const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
   return {
     retention:
       untilMs === 0 ? one.retention : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
+    retentions: one.retentions,
     keptSince: laterOf(one.keptSince, other.keptSince),
     floors: higherFloors(one.floors, other.floors),
     windows: one.windows,
   };
+}
+
+export function retentionsOf({ rules }: RuleList): RuleList {
+  const timed = rules.flatMap(({ database, prefix, retentionMs }) =>
+    retentionMs === undefined ? [] : { database, prefix, retentionMs },
+  );
+  return { version: 0, rules: timed };
 }
 
 const remembersChange = ({ window }: Rule): boolean => (window?.previous ?? window?.forgottenAtMs) !== undefined;

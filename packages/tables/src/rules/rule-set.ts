@@ -167,6 +167,12 @@ export function haveSameRates(one: RuleSet, other: RuleSet): boolean {
   });
 }
 
+export function haveSameRetentions(one: RuleSet, other: RuleSet): boolean {
+  return [...one.list.rules, ...other.list.rules].every(
+    ({ database, prefix }) => one.ruleFor(database, prefix).retentionMs === other.ruleFor(database, prefix).retentionMs,
+  );
+}
+
 /** True if every window that closes is kept equally long under both sets, and with the same limit. */
 export function keepSameWindows(one: RuleSet, other: RuleSet): boolean {
   return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {

@@ -29,6 +29,7 @@ import {
   type EffectiveRule,
   haveSameEnds,
   haveSameRates,
+  haveSameRetentions,
   keepSameWindows,
   noRule,
   RuleSet,
@@ -40,6 +41,7 @@ import {
   changedWindowsOf,
   type EarlierRetention,
   joinedHistory,
+  retentionsOf,
   type RuleHistory,
   withChangedWindows,
 } from "./rule-history.ts";
@@ -66,6 +68,14 @@ function isUsable(rule: Rule): boolean {
   if ((rule.keep ?? 0) > bookLimits.keepMax) return false;
   const longestMs = Math.max(retentionMs ?? 0, refusalRetentionMs ?? 0);
   return database !== systemDatabase && length <= prefixBytesMax && longestMs <= retentionMsMax;
+}
+
+interface ImportingShard {
+  readonly hasKeys: boolean;
+  /** False if the shard can't have forgotten a request, so that its own changes of retention don't matter. */
+  readonly hasStoredReplies: boolean;
+  /** The latest time that an existing idempotency key can have. */
+  readonly bornUntilMs: number;
 }
 
 export class RuleTable implements StateTable, TrackedEntries {
@@ -122,16 +132,22 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   get history(): RuleHistory {
     const { keptSince, floors } = this;
-    return { retention: this.#before, keptSince, floors, windows: changedWindowsOf(this.listInForce) };
+    const windows = changedWindowsOf(this.listInForce);
+    return { retention: this.#before, retentions: retentionsOf(this.list), keptSince, floors, windows };
   }
 
-  /** Adds the history of an export, whose rules have been set. For a shard without keys, that was no change of retention. */
-  importHistory(history: RuleHistory, hasKeys: boolean): void {
+  /** Adds the history of an export, whose rules have been set. */
+  importHistory(history: RuleHistory, { hasKeys, hasStoredReplies, bornUntilMs }: ImportingShard): void {
     if (!this.isPresent() && history.floors.length === 0) return;
     this.tracker.beforeChange(0);
+    const exported = new RuleSet(history.retentions);
+    // The source's requests meet a change of retention only if this shard has other rules besides.
+    const retention = haveSameRetentions(exported, this.given)
+      ? history.retention
+      : earlierRetention(history.retention, exported, Math.max(history.retention.untilMs, bornUntilMs));
+    const joined = joinedHistory(this.history, { ...history, retention });
     const keptSince = earlierOf(this.keptSince, history.keptSince);
-    const joined = joinedHistory(this.history, history);
-    this.#takeHistory({ ...joined, keptSince, retention: hasKeys ? joined.retention : history.retention });
+    this.#takeHistory({ ...joined, keptSince, retention: hasStoredReplies ? joined.retention : retention });
     this.#take(this.given, withChangedWindows(this.#set, history.windows, hasKeys));
   }
 
