@@ -153,7 +153,7 @@ class Calls(unittest.TestCase):
     def test_a_wrong_address_says_what_it_needs(self) -> None:
         with Quipu(f"quipu://{NODES}") as quipu:
             self.assertRaisesRegex(QuipuError, "NOAUTH .* put it in the address", quipu.get, "t:any")
-        with Quipu(Proxy(self, b"LINEAGE", *[LOST] * 99).address, timeout=0.1) as quipu:
+        with Quipu(Proxy(self, b"LINEAGE", *[lambda *_: None] * 9999).address, timeout=2) as quipu:
             self.assertRaisesRegex(Unavailable, "Redis protocol port", quipu.get, "t:any")
 
     def test_an_exception_releases_the_rest_of_a_hold(self) -> None:
@@ -261,8 +261,8 @@ class Retries(unittest.TestCase):
     @patch("quipudb._cluster.PAUSE_FIRST_SECONDS", 9)
     @patch("quipudb._cluster.PAUSE_MAX_SECONDS", 9)
     def test_refusals_and_reads_leave_no_doubt(self) -> None:
-        with Quipu(Proxy(self, b"INCRBY", *REFUSED * 99).address, timeout=1) as quipu:
-            self.assertRaisesRegex(Unavailable, "OVERLOADED no answer within 1 s", quipu.add, "t:refused")
+        with Quipu(Proxy(self, b"INCRBY", *REFUSED * 99).address, timeout=3) as quipu:
+            self.assertRaisesRegex(Unavailable, "OVERLOADED no answer within 3 s", quipu.add, "t:refused")
         with Quipu(Proxy(self, b"GET", *[LOST] * 99).address, timeout=0.1) as quipu:
             self.assertRaises(Unavailable, quipu.get, "t:refused")
 
@@ -594,7 +594,7 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(admin.get("t:stranger"), 0)
 
     async def test_replies_with_nulls(self) -> None:
-        async with AsyncQuipu(ADDRESS, timeout=1) as quipu:
+        async with AsyncQuipu(ADDRESS) as quipu:
             await quipu.set_key_rule("t:use:{nulls}", max=5)
             self.assertEqual((await quipu.get("t:absent"), await quipu.info("t:absent")), (0, None))
 

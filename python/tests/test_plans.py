@@ -281,11 +281,14 @@ class Admissions(unittest.TestCase):
         quipu.close()
         self.assertEqual(left(name)["requests"], 3)
 
+    # An attempt that is on its way at the deadline would be in doubt.
+    @patch("quipudb._cluster.PAUSE_FIRST_SECONDS", 9)
+    @patch("quipudb._cluster.PAUSE_MAX_SECONDS", 9)
     def test_nothing_is_cancelled_that_never_arrived_or_may_be_retried(self) -> None:
         name, proxy = new_customer(), Proxy(self, b"Q.ADMIT", SILENT, *REFUSED * 99)
         quipu, plans = through(self, proxy)
         self.assertRaisesRegex(OutcomeUnknown, "or cancel it", plans.admit, name, ONE, id="own", timeout=0.3)
-        self.assertEqual([plans.admit(name, ONE, id=id, timeout=0.3).status for id in ("unsent", None)], [503, 503])
+        self.assertEqual([plans.admit(name, ONE, id=id, timeout=2).status for id in ("unsent", None)], [503, 503])
         quipu.close()
         self.assertEqual((sent(proxy, b"Q.REPORT"), api.admit(name, ONE, id="own").limits["requests"].left), (0, 2))
 
@@ -345,7 +348,7 @@ class Admissions(unittest.TestCase):
 class Passes(unittest.TestCase):
     def test_it_reports_and_renews_itself(self) -> None:
         name, (_, plans) = new_customer("single"), through(self, proxy := Proxy(self, b"none"))
-        with plans.admit(name, estimate={"tokens": 500}, seconds=2) as entry:
+        with plans.admit(name, estimate={"tokens": 500}, seconds=5) as entry:
             entry.use({"tokens": 20})
             wait_until(lambda: booked(name) == (20, 0, 0) and sent(proxy, b"Q.REPORT") > 4)
             self.assertEqual(left(name), {"requests": 3, "monthly": 500, "running": 0})

@@ -15,7 +15,7 @@ const series = ["kill the leader", "planned transfer", "flapping links", "failin
 
 test(
   "a cluster under faults counts exactly, and its clients see a linearizable history",
-  { timeout: 180_000 },
+  { timeout: 400_000 },
   async () => {
     const lines: string[] = [];
     const result = await runChaos({

@@ -14,7 +14,7 @@ const root = temporaryDirectory();
 const servers: ChildServer[] = [];
 
 async function startServer(name: string): Promise<ChildServer> {
-  const server = await ChildServer.start({ dataDirectory: path.join(root, name) });
+  const server = await ChildServer.start({ dataDirectory: path.join(root, name), startTimeoutMs: 60_000 });
   servers.push(server);
   return server;
 }

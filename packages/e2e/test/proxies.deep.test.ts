@@ -34,6 +34,18 @@ const plans = `${plansFile}
   prepaid: { monthly: { meter: requests, included: 0, then: credit, every: period } }
 `;
 
+/**
+ * A busy machine misses the page's deadlines. Callers then get 503, and may be billed if that node is killed before it has
+ * canceled their requests. With these deadlines, every request must get its real answer.
+ */
+const patience = {
+  "keyHeader=X-API-Key": "keyHeader=X-API-Key&timeoutMs=30000",
+  "_timeout 500ms": "_timeout 40s",
+  "_timeout 1s": "_timeout 40s",
+  "_timeout 2s": "_timeout 40s",
+  "lb_try_duration 1s": "lb_try_duration 10s",
+};
+
 const served: { readonly headers: IncomingHttpHeaders; readonly body: string }[] = [];
 const service = createServer((incoming, response) => {
   void text(incoming).then((body) => {
@@ -111,6 +123,7 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
         "listen 8080": `listen 127.0.0.1:${(ports[name] = await freePort())}`,
         ":8080 {": `:${ports[name]} {\n  bind 127.0.0.1`,
         PROXY_TOKEN: token,
+        ...patience,
       };
       return configuration.replaceAll(
         new RegExp(Object.keys(replacements).join("|"), "g"),
@@ -209,11 +222,8 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
       for (; !isOver; await sleep(5)) await ask(name, huge).catch(() => undefined);
     });
     try {
-      for (let count = 0; count < 40; count++, await sleep(50)) {
-        const { status, body } = await ask(name, ["X-API-Key", key]);
-        // A busy machine can miss a deadline, but then a node has answered.
-        if (status !== 200) expect(body).toContain('"status":503');
-      }
+      for (let count = 0; count < 40; count++, await sleep(50))
+        expect((await ask(name, ["X-API-Key", key])).status).toBe(200);
     } finally {
       isOver = true;
       await Promise.all(strangers);
@@ -249,8 +259,7 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
       await sleep(2_000);
       await server.restart();
     });
-    // A busy machine can miss a deadline.
-    for (const name of names) expect([...statuses[name]].filter((status) => status !== 503)).toEqual([200]);
+    for (const name of names) expect([...statuses[name]], name).toEqual([200]);
   });
 
   test("without a majority, a node refuses at its deadline or lets pass, and the bills are right afterwards", async () => {
@@ -265,9 +274,11 @@ describe.skipIf(toolsMissing(...names) !== undefined)("behind a proxy", { timeou
     expect(await both("&timeoutMs=30000")).toEqual([200, 200]);
     for (const { pid } of others) process.kill(pid as number, "SIGSTOP");
     try {
-      for (let round = 0; round < 8; round++) {
-        const id = round % 2 === 0 ? "" : `&id=${randomUUID()}`;
-        expect(await both(`&timeoutMs=400${id}`)).toEqual([503, 200]);
+      // In the first round, the node hasn't noticed the outage yet.
+      for (let round = 0; round < 2; round++) {
+        const ids = ["", "", `&id=${randomUUID()}`, `&id=${randomUUID()}`];
+        for (const statuses of await Promise.all(ids.map((id) => both(`&timeoutMs=3000${id}`))))
+          expect(statuses).toEqual([503, 200]);
       }
       expect(await statusOf("made-up", "&timeoutMs=200&ifUnavailable=allow")).toBe(503);
     } finally {

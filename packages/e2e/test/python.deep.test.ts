@@ -76,7 +76,8 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     });
     address = cluster.url.replace("//", `//:${secret}@`);
     const blocks = [...readFileSync(path.join(source, "README.md"), "utf8").matchAll(/^```python\n(.*?)^```/gms)];
-    const program = blocks.map(([, block]) => block).join("\n");
+    // A busy machine can miss the default deadline of an admission.
+    const program = blocks.map(([, block]) => block?.replaceAll("estimate={", "timeout=30, estimate={")).join("\n");
     writeFileSync(path.join(directory, "readme.py"), program.replaceAll("quipu://127.0.0.1:7379", `${address}/1`));
     writeFileSync(path.join(directory, "vectors.json"), pythonVectors(testSeed("python vectors")));
     await Promise.all([install(), cluster.startNodes()]);

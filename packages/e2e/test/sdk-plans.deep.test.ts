@@ -10,7 +10,7 @@ import { expect, onTestFinished, test } from "vitest";
 
 const customers = Array.from({ length: 12 }, (_, number) => `customer-${number}`);
 const slots = 3;
-const timeout = 180_000;
+const timeout = 400_000;
 
 /** Resolves once `count` more passes have had this verdict, or for "late", have been allowed in an outage. */
 type SeeMore = (kind: "ALLOWED" | "late", count: number) => Promise<void>;
