@@ -13,6 +13,7 @@ import { Bench, bytes, type Plain } from "./bench.ts";
 import { grant, hold, release, settle } from "./support/hold-commands.ts";
 import { dayMs, PlanBench } from "./support/plan-bench.ts";
 import { unconfirmedOf } from "./support/plan-periods.ts";
+import { ShardBench } from "./transactions/shard-bench.ts";
 
 const add = (key: string, delta: number): Command => ({ type: "add", database: 0, key: bytes(key), delta });
 const flush: Command = { type: "flush", database: 0 };
@@ -264,6 +265,32 @@ describe("after an import, a request of two days ago that has no stored reply", 
     target.tick(2 * dayMs);
     for (const command of imported()) target.run(command);
     expect(target.run(request)).toEqual(isApplied ? "1" : "IDEMPOTENCY_EXPIRED");
+  });
+
+  test("is refused if an earlier file had its reply, but no history", () => {
+    const target = benchAfter();
+    target.tick(28 * dayMs);
+    const fingerprint = { low: 0, high: 0 };
+    const reply = { type: "reply", slot: keySlot(bytes("stock:a")), id: once.id, untilMs: dayMs, fingerprint } as const;
+    const entries = [{ ...reply, outcome: { type: "ok" }, description: undefined }] as const;
+    target.run({ type: "importSlot", database: 0, key: bytes("stock:a"), exportedAtMs: 0, partsStayMs: 0, entries });
+    target.tick(2 * dayMs);
+    for (const command of withWeek()) target.run(command);
+    expect(target.run(request)).toBe("IDEMPOTENCY_EXPIRED");
+  });
+
+  test.each([
+    ["was deleted in the source", [[]]],
+    ["is missing from the file", []],
+  ])("a target without rules still knows a short retention that %s, also after a restart", (_, later) => {
+    const [source, target] = [
+      benchAfter(adopt(1, [{ database: 0, prefix: bytes("stock:"), retentionMs: 3_600_000 }])),
+      new ShardBench(),
+    ];
+    for (const bench of [source, target]) bench.tick(28 * dayMs + 7_200_000);
+    for (const rules of later) source.run(adopt(2, rules));
+    target.run(importOf(source));
+    expect(target.restored().run(request)).toBe("IDEMPOTENCY_EXPIRED");
   });
 });
 

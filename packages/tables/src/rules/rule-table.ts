@@ -138,13 +138,14 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** Adds the history of an export, whose rules have been set. */
   importHistory(history: RuleHistory, { hasKeys, hasStoredReplies, bornUntilMs }: ImportingShard): void {
-    if (!this.isPresent() && history.floors.length === 0) return;
-    this.tracker.beforeChange(0);
-    const exported = new RuleSet(history.retentions);
+    // An edited file may have other properties there.
+    const exported = new RuleSet(retentionsOf(history.retentions));
     // The source's requests meet a change of retention only if this shard has other rules besides.
     const retention = haveSameRetentions(exported, this.given)
       ? history.retention
       : earlierRetention(history.retention, exported, Math.max(history.retention.untilMs, bornUntilMs));
+    if (!this.isPresent() && history.floors.length === 0 && retention.untilMs === 0) return;
+    this.tracker.beforeChange(0);
     const joined = joinedHistory(this.history, { ...history, retention });
     const keptSince = earlierOf(this.keptSince, history.keptSince);
     this.#takeHistory({ ...joined, keptSince, retention: hasStoredReplies ? joined.retention : retention });
@@ -332,7 +333,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   }
 
   isPresent(): boolean {
-    return this.list.version > 0 || this.floors.length > 0;
+    return this.list.version > 0 || this.floors.length > 0 || this.#before.untilMs > 0;
   }
 
   hashEntry(_: number, hash: ContentHash): void {
