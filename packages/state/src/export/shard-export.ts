@@ -81,10 +81,22 @@ export class ShardExport {
 
   /** Yields the entries in memory, slot by slot. */
   *entries(): Generator<ExportedEntry, void> {
+    const databases = this.#usedDatabases();
     for (const [first, last] of this.#slots.ranges)
       for (let slot = first; slot <= last; slot++)
-        for (let database = 0; database < systemDatabase; database++)
+        for (const database of databases)
           for (const entry of this.#entriesIn(database, slot)) yield { database, entry };
+  }
+
+  /** Visiting each slot of the other databases would take most of the time of a small export. */
+  #usedDatabases(): readonly number[] {
+    const held = new Set([...this.#holds.keys()].map((place) => place % systemDatabase));
+    const hasEntries = (database: number): boolean =>
+      [
+        database,
+        ...[planDatabaseOf, periodDatabaseOf, ruleDatabaseOf, windowDatabaseOf].map((of) => of(database)),
+      ].some((each) => this.#state.counters.slotLists(each) !== undefined);
+    return [...Array(systemDatabase).keys()].filter((database) => held.has(database) || hasEntries(database));
   }
 
   /** What decides a counter's limits and windows comes before it, and each open hold right after its counters. */
