@@ -229,7 +229,7 @@ export { type CheckedPlans, checkPlans } from "./book/check-plans.ts";
 export {
   bookAt,
   compilePlans,
-  rulesOfPlans,
+  groupedByPlans,
   withImportedPlans,
   withoutPlans,
   withPlans,

@@ -5,10 +5,9 @@ import {
   decodePeriod,
   encodeRules,
   type ExportedEntry,
-  hasPlans,
+  groupedByPlans,
   outcomeBytes,
   type Rule,
-  rulesOfPlans,
   type SharedEntry,
   type SlotEntry,
   type SlotEntryOf,
@@ -51,12 +50,9 @@ export const dumpEnd: string = line({ type: "end" });
 export function* headLines({ atMs, users, rules, scripts, shared }: DumpHead): Generator<string, void> {
   yield line({ type: "export", format: dumpFormat, version, atMs });
   for (const user of users) yield line({ type: "user", ...user });
-  const others = new Set(rules);
-  for (const book of rules.filter(hasPlans)) {
-    const own = rulesOfPlans(rules, book);
-    for (const rule of own) others.delete(rule);
+  const { books, others } = groupedByPlans(rules);
+  for (const { book, own } of books)
     yield line({ ...(JSON.parse(decodeUtf8(book.plans.source)) as object), stored: storedOf(own) }, book.database);
-  }
   for (const rule of others)
     yield line({ rule: decodeUtf8(rule.prefix), properties: ruleText(rule), stored: storedOf([rule]) }, rule.database);
   for (const { source, owner } of scripts) yield typed("script", { source, owner });

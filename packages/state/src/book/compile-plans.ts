@@ -109,14 +109,24 @@ export function withoutPlans(present: readonly Rule[], prefix: Uint8Array): read
   });
 }
 
-/** Returns the rule with a book, and the rules of its counters. */
-export function rulesOfPlans(all: readonly Rule[], { database, prefix, plans }: BookRule): readonly Rule[] {
-  const prefixes = [{ prefix }, ...headsOf(prefix, plans.limits)];
-  return all.filter((rule) => rule.database === database && prefixes.some(isAt(rule.prefix)));
+interface GroupedRules {
+  /** `own` is the rule with the book, and the rules of its counters. */
+  readonly books: readonly { readonly book: BookRule; readonly own: readonly Rule[] }[];
+  readonly others: readonly Rule[];
+}
+
+export function groupedByPlans(all: readonly Rule[]): GroupedRules {
+  const books = all.filter(hasPlans).map((book) => {
+    const { database, prefix, plans } = book;
+    const prefixes = [{ prefix }, ...headsOf(prefix, plans.limits)];
+    return { book, own: all.filter((rule) => rule.database === database && prefixes.some(isAt(rule.prefix))) };
+  });
+  const owned = new Set(books.flatMap(({ own }) => own));
+  return { books, others: all.filter((rule) => !owned.has(rule)) };
 }
 
 /**
- * Returns the change of a database's rules that adds the {@link rulesOfPlans} of an export. Its passes name limits by
+ * Returns the change of a database's rules that adds a book of an export, with its own rules. Its passes name limits by
  * their numbers, so plans that the database has must have the same ones. The change throws INVALID_ARGUMENT.
  */
 export function withImportedPlans(book: BookRule, own: readonly Rule[]): (present: readonly Rule[]) => readonly Rule[] {

@@ -4,13 +4,12 @@ import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { changeRules, presentMsOf, submit } from "@quipu/shard";
 import {
   decodeRules,
-  hasPlans,
+  groupedByPlans,
   itemsOf,
   numberOf,
   type Operation,
   readOperation,
   type Rule,
-  rulesOfPlans,
   withImportedPlans,
 } from "@quipu/state";
 import { type CommandArguments, Refusal } from "@quipu/state/redis";
@@ -68,13 +67,8 @@ function importRules({ server, client }: RespConnection, args: CommandArguments)
   const { database } = client;
   const stored = unlessMalformed(() => decodeRules(new Uint8Array(args[2] as Uint8Array)))?.rules;
   if (stored === undefined || args.length % 2 === 0) throw malformed();
-  const rules = stored.map((rule) => ({ ...rule, database }));
-  const others = new Set(rules);
-  const changes = rules.filter(hasPlans).map((book) => {
-    const own = rulesOfPlans(rules, book);
-    for (const rule of own) others.delete(rule);
-    return withImportedPlans(book, own);
-  });
+  const { books, others } = groupedByPlans(stored.map((rule) => ({ ...rule, database })));
+  const changes = books.map(({ book, own }) => withImportedPlans(book, own));
   const nowMs = presentMsOf(server.replica);
   for (const rule of others)
     changes.push((present) => withRule(present, rule, { properties: rule, window: undefined }, nowMs));
