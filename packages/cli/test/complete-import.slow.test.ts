@@ -2,7 +2,9 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { dumpRecordOf } from "@quipu/connectors/import-export/read-dump";
 import { dumpEnd, headLines } from "@quipu/connectors/import-export/write-dump";
+import { encodeRules } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { adminSecret, type Client, openSecured } from "@quipu/testkit/fixtures/secured-server";
 import { expect, test } from "vitest";
@@ -131,7 +133,11 @@ test("a rerun keeps a customer's later plan, period and key rule, unless it over
   await fill(atSource, ["Q.PLAN api:{a} free", "Q.PERIOD api:{b} EVERY year", "SET seats 0", "Q.BOUND seats MAX 1"]);
   await exportNow();
   expect(await importWith()).toMatchObject({ code: 0 });
-  await fill(atCopy, ["Q.PLAN api:{a} pro", "Q.PERIOD api:{b} EVERY week", "Q.BOUND seats MAX 100"]);
+  await fill(atCopy, [
+    "Q.PLAN api:{a} pro",
+    "Q.PERIOD api:{b} EVERY week",
+    "Q.BOUND seats MAX 100 WARN ABOVE 90",
+  ]);
   expect((await importWith()).problems).toEqual({
     "api:{a}": expect.stringContaining("another plan"),
     "api:{b}": expect.stringContaining("another billing period"),
@@ -141,6 +147,7 @@ test("a rerun keeps a customer's later plan, period and key rule, unless it over
   expect(await available()).toEqual([100, 100]);
   expect(await importWith("--overwrite")).toMatchObject({ code: 0 });
   expect(await available()).toEqual([1, 1]);
+  expect((await importWith()).problems).not.toHaveProperty("seats");
 });
 
 test("a hold that lacks a part is named, and books nothing", async () => {
@@ -152,6 +159,12 @@ test("a hold that lacks a part is named, and books nothing", async () => {
   expect([code, problems]).toEqual([1, { cart: expect.stringContaining("this hold can't be settled") }]);
   expect(await atCopy("Q.SETTLE", "cart")).toMatch(/^-/);
   expect(await atCopy("MGET", "a", "b", "c")).toEqual(["10", "10", "10"]);
+});
+
+test("the stored form of a rule can't bring other rules along", () => {
+  const rules = ["a", "b"].map((prefix) => ({ database: 0, prefix: Buffer.from(prefix), maximum: 1 }));
+  const stored = Buffer.from(encodeRules({ version: 0, rules })).toString("base64");
+  expect(() => dumpRecordOf({ rule: "a", properties: "MAX 1", stored })).toThrow("this is not one rule");
 });
 
 test("the empty file that a failed export leaves behind is refused", async () => {

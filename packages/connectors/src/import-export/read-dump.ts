@@ -31,6 +31,13 @@ const databaseSchema = z.object({
 });
 const noExtras = keyExtras.parse({});
 const extraNames = Object.keys(noExtras);
+const keyProperties = [
+  ["minimum", "MIN"],
+  ["maximum", "MAX"],
+  ["rate", "RATE"],
+  ["warnBelow", "WARN BELOW"],
+  ["warnAbove", "WARN ABOVE"],
+] as const;
 const scratch = new ByteWriter(1024);
 
 type Json = Readonly<Record<string, unknown>>;
@@ -80,7 +87,10 @@ function untypedRecordOf(json: Record<string, unknown>, database: number, given:
   if ("plan" in plain) return slotRecord(database, { type: "plan", key: plain.customer, plan: plain.plan }, plain);
   if ("key" in plain) {
     const rule = readKeyRuleWords(plain.properties.split(" ").map(encodeUtf8), 0);
-    return slotRecord(database, { type: "keyRule", key: plain.key, rule }, plain);
+    // `Q.BOUND` keeps the properties that it isn't given, and `--overwrite` must leave only those of the file.
+    const resets = keyProperties.flatMap(([name, word]) => (rule[name] === undefined ? `${word} RULE` : []));
+    const properties = [plain.properties, ...resets].join(" ");
+    return slotRecord(database, { type: "keyRule", key: plain.key, rule }, { ...plain, properties });
   }
   if (stored === undefined) return { dump: "plain", database, plain };
   if ("plans" in plain || "rule" in plain) {
