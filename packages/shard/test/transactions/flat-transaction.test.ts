@@ -1,4 +1,4 @@
-/** Flat transactions and their branches. coordinator.test.ts compares their replies with those of one shard. */
+/** Flat transactions and their branches. coordinator.slow.test.ts compares their replies with those of one shard. */
 import type { Operation, TransactionCommand } from "@quipu/state";
 import { keySlot, ShardMap } from "@quipu/routing";
 import { expect, test } from "vitest";
