@@ -167,6 +167,7 @@ test("nothing is imported from a file that is cut off or damaged, or by a user w
   const damaged = [
     [text.slice(0, text.lastIndexOf("{")), "cut off"],
     [text.slice(text.indexOf("\n")), "keep the first and the last line"],
+    [text.replace(/.*"ruleHistory".*\n/, ""), "a retry could count twice"],
     [text + text, "one export at a time"],
     [text.replace('"amounts":[{"key":"a"', '"amounts":[{"key":"b"'), "do not fit together"],
     [text.replace('"format":1', '"format":2'), "import it with that version"],

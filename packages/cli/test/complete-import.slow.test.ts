@@ -4,7 +4,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { dumpRecordOf } from "@quipu/connectors/import-export/read-dump";
 import { dumpEnd, headLines } from "@quipu/connectors/import-export/write-dump";
-import { encodeRules } from "@quipu/state";
+import { ClusterExport, CounterMachine, encodeRules } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { adminSecret, type Client, openSecured } from "@quipu/testkit/fixtures/secured-server";
 import { expect, test } from "vitest";
@@ -77,10 +77,10 @@ test("a window of a fixed length keeps the offset that its zone had", async () =
   const zoned = { zone: "Europe/Berlin", offsets, knownUntilMs: Number.MAX_SAFE_INTEGER };
   const window = { unit: "ms", count: 21_600_000, anchorMs: -1_800_000, ...zoned } as const;
   const rules = [{ database: 0, prefix: Buffer.from("use:"), window }];
-  writeFileSync(
-    file,
-    [...headLines({ atMs: Date.now(), users: [], rules, scripts: [], shared: [] }), dumpEnd].join(""),
-  );
+  const whole = new ClusterExport();
+  whole.note(new CounterMachine());
+  const head = { atMs: Date.now(), users: [], rules, scripts: [], shared: whole.shared };
+  writeFileSync(file, [...headLines(head), dumpEnd].join(""));
   expect(await importWith()).toMatchObject({ code: 0 });
   await fill(atCopy, ["INCR use:a"]);
   expect(Number(await atCopy("PEXPIRETIME", "use:a")) % 3_600_000).toBe(1_800_000);
@@ -133,11 +133,7 @@ test("a rerun keeps a customer's later plan, period and key rule, unless it over
   await fill(atSource, ["Q.PLAN api:{a} free", "Q.PERIOD api:{b} EVERY year", "SET seats 0", "Q.BOUND seats MAX 1"]);
   await exportNow();
   expect(await importWith()).toMatchObject({ code: 0 });
-  await fill(atCopy, [
-    "Q.PLAN api:{a} pro",
-    "Q.PERIOD api:{b} EVERY week",
-    "Q.BOUND seats MAX 100 WARN ABOVE 90",
-  ]);
+  await fill(atCopy, ["Q.PLAN api:{a} pro", "Q.PERIOD api:{b} EVERY week", "Q.BOUND seats MAX 100 WARN ABOVE 90"]);
   expect((await importWith()).problems).toEqual({
     "api:{a}": expect.stringContaining("another plan"),
     "api:{b}": expect.stringContaining("another billing period"),

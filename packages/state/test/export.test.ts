@@ -267,18 +267,6 @@ describe("after an import, a request of two days ago that has no stored reply", 
     expect(target.run(request)).toEqual(isApplied ? "1" : "IDEMPOTENCY_EXPIRED");
   });
 
-  test("is refused if an earlier file had its reply, but no history", () => {
-    const target = benchAfter();
-    target.tick(28 * dayMs);
-    const fingerprint = { low: 0, high: 0 };
-    const reply = { type: "reply", slot: keySlot(bytes("stock:a")), id: once.id, untilMs: dayMs, fingerprint } as const;
-    const entries = [{ ...reply, outcome: { type: "ok" }, description: undefined }] as const;
-    target.run({ type: "importSlot", database: 0, key: bytes("stock:a"), exportedAtMs: 0, partsStayMs: 0, entries });
-    target.tick(2 * dayMs);
-    for (const command of withWeek()) target.run(command);
-    expect(target.run(request)).toBe("IDEMPOTENCY_EXPIRED");
-  });
-
   test.each([
     ["was deleted in the source", [[]]],
     ["is missing from the file", []],

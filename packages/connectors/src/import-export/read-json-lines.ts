@@ -6,6 +6,7 @@ import { dumpRecordOf, dumpStartOf } from "./read-dump.ts";
 
 export async function* readJsonLines(file: InputFile): AsyncGenerator<readonly FileLine[], void, undefined> {
   let place = "start" as "start" | "plain" | "dump" | "end";
+  let hasHistory = false;
   const read = (line: string): FileRecord => {
     const isFirst = place === "start";
     if (isFirst) place = "plain";
@@ -15,6 +16,9 @@ export async function* readJsonLines(file: InputFile): AsyncGenerator<readonly F
     if (record !== undefined) place = record.dump === "end" ? "end" : "dump";
     else if (typeof json["database"] === "number" || "isHeld" in json || Array.isArray(json["windows"]))
       throw new LineProblem("this line is from a complete export; keep the first and the last line of that file");
+    hasHistory ||= json["type"] === "ruleHistory";
+    if (place === "end" && !hasHistory)
+      throw new LineProblem('the line of type "ruleHistory" is missing; without it, a retry could count twice');
     return record ?? plainRecordOf(json);
   };
   let next = 1;

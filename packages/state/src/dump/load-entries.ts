@@ -259,7 +259,6 @@ class Loader {
   #reply({ slot, id, untilMs, ...reply }: SlotEntryOf<"reply">): void {
     const { idempotency, pendingReplies } = this.#state;
     if (pendingReplies.get(slot, id) !== undefined || idempotency.find(slot, id, 0, id.length) !== undefined) return;
-    noteImportedRequests(this.#state);
     idempotency.add(slot, id, 0, id.length, untilMs + this.#ageMs, { description: undefined, ...reply });
   }
 }
@@ -285,10 +284,6 @@ function loadRuleHistory(state: State, history: RuleHistory): void {
     hasStoredReplies: keyLagMs !== Infinity,
     bornUntilMs: clockMs + limits.idempotencyBornAheadMaxMs,
   });
-  noteImportedRequests(state);
-}
-
-/** From now on, the shard answers for the requests of an export's source, whose lag is unknown. */
-function noteImportedRequests(state: State): void {
-  state.keyLagMs = Math.min(state.keyLagMs, Number.MAX_SAFE_INTEGER);
+  // From now on, the shard answers for the requests of the source, whose lag is unknown.
+  state.keyLagMs = Math.min(keyLagMs, Number.MAX_SAFE_INTEGER);
 }
