@@ -20,9 +20,10 @@ import {
   schedule,
   withPresentVersions,
 } from "./support/harness.ts";
-import { settle as settleHold } from "./support/hold-commands.ts";
+import { hold, settle as settleHold } from "./support/hold-commands.ts";
 import { compare, shown, stamped, withoutPositions } from "./support/views.ts";
 import { add, set, ShardBench } from "./transactions/shard-bench.ts";
+import { windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
 
 const hourMs = 3_600_000;
@@ -435,6 +436,18 @@ function compareButVersions(what: unknown, expected: Expected, actual: OutcomeVa
   const [wanted, seen] = withoutPositions([replyText(expected), replyText(actual)]);
   if (wanted !== seen) compare(what, expected, actual);
 }
+
+test.each([0, 400])("a held window from first use is kept equally long if its check comes %d ms late", (lateMs) => {
+  const bench = withUsage({ window: { ...every(1_000), fromFirstUse: true } });
+  bench.run(hold("job", 60_000, { u: 4 }));
+  bench.tick(1_500);
+  bench.run(settleHold("job"));
+  bench.tick(500 + lateMs);
+  bench.tick(1_900 - lateMs);
+  expect(windowsOf(bench, "u")).toEqual(["1000-2000 4 final"]);
+  bench.tick(200);
+  expect(windowsOf(bench, "u")).toEqual([]);
+});
 
 const paces = fc.constantFrom<Partial<Rule>[]>(
   { rate: { amount: 1, intervalMs: 9 }, maximum: null, window: null, onlyUp: false },

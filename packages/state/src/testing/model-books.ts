@@ -90,7 +90,10 @@ function checkWindowsOf(state: ModelState, database: number, key: string): void 
   const checked = state.booksOf(database, key).windows.map((window): ModelWindow => {
     if (window.born === undefined || window.untilMs > logTimeMs) return window;
     const born = holdsIn(state, key, window.born).length > 0 ? window.born : undefined;
-    const span = state.timesOf(database, key)?.at(logTimeMs);
+    const times = state.timesOf(database, key);
+    // Periods from first use follow each other from the time at which the check was due.
+    const lateMs = times?.window.fromFirstUse === true ? (logTimeMs - window.untilMs) % times.window.count : 0;
+    const span = times?.at(logTimeMs - lateMs);
     if (born === undefined && window.used === 0n) return { ...window, born };
     if (span === undefined) {
       const lengthMs = Math.max(window.endMs - window.startMs, 1_000);

@@ -14,7 +14,7 @@ import { version2Level } from "../common/feature-level.ts";
 import { clientDatabaseOf, heldWindowDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/field-name.ts";
 import { type KeyName, type Position, positionText, samePosition } from "../common/keys.ts";
 import { type EffectiveRule, keepsWindows } from "../rules/rule-set.ts";
-import { dayMs, lengthMsOf, type WindowTimes } from "../rules/window.ts";
+import { dayMs, lengthMsOf, type Span, type WindowTimes } from "../rules/window.ts";
 import { hasEnded, type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
 import type { EndContext } from "../storage/state-table.ts";
 import type { HeldTotals, OutlivingHolds } from "./held-counters.ts";
@@ -244,8 +244,8 @@ export class ClosedWindows {
       if (!isHeld && window.used === 0) return window;
       const [rule, times] = [counters.rules.inherited(database, key), counters.periods.timesFor(database, key)];
       const next = isHeld ? window : { ...window, mark: null };
-      if (times === null) return { ...next, untilMs: periodEndWithoutRule(window, logTimeMs) };
-      const { startMs, endMs } = times.at(logTimeMs);
+      const { startMs, endMs } = periodOfCheck(window, times, logTimeMs);
+      if (times === null) return { ...next, untilMs: endMs };
       return { ...next, untilMs: isHeld ? endMs : keptUntilMs(rule, times, Math.max(untilMs, startMs)) };
     };
     const all = windows.map(checked);
@@ -320,12 +320,14 @@ export function startingAfter(window: ClosedWindow, before: ClosedWindow | undef
 }
 
 /**
- * Returns the end of the current period for a window that is due and has no rule. Periods are then as long as the window
- * was, and count from the time at which it was due, so they don't depend on which record checks it.
+ * Returns the current period for a window that is due. Without a schedule, periods count from the time at which it was
+ * due, so they don't depend on which record checks it. Without a rule, they are as long as the window was.
  */
-function periodEndWithoutRule({ startMs, endMs, untilMs }: ClosedWindow, nowMs: number): number {
-  const lengthMs = Math.max(endMs - startMs, 1_000);
-  return nowMs + lengthMs - ((nowMs - untilMs) % lengthMs);
+function periodOfCheck({ startMs, endMs, untilMs }: ClosedWindow, times: WindowTimes | null, nowMs: number): Span {
+  if (times !== null && times.window.fromFirstUse !== true) return times.at(nowMs);
+  const lengthMs = times?.window.count ?? Math.max(endMs - startMs, 1_000);
+  const fromMs = nowMs - ((nowMs - untilMs) % lengthMs);
+  return times?.at(fromMs) ?? { startMs: fromMs, endMs: fromMs + lengthMs };
 }
 
 /**
