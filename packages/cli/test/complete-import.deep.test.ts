@@ -70,6 +70,23 @@ test("the copy remembers the changes of windows that the source had", async () =
   expect(await run(atCopy, questions)).toEqual(await run(atSource, questions));
 });
 
+test("a copy with keys keeps its own changes of windows", async () => {
+  const { atSource, atCopy, exportNow, importWith } = await openPair("own-history");
+  const weekly = (prefix: string, days: number) => `Q.RULE SET ${prefix} EVERY week ${fromIn(days)}`;
+  await fill(atCopy, [weekly("use:", -12), weekly("use:", -8), weekly("own:", -8), weekly("own:", -12)]);
+  // The export lists all windows, because one of them has changed.
+  await fill(atSource, [weekly("use:", -8), weekly("own:", -12), weekly("other:", -8), weekly("other:", -12)]);
+  const endsOf = async (client: Client, name: string) => {
+    await fill(client, [`INCR use:${name}`, `INCR own:${name}`]);
+    return [await client("PEXPIRETIME", `use:${name}`), await client("PEXPIRETIME", `own:${name}`)];
+  };
+  const ends = await endsOf(atCopy, "before");
+  expect(await endsOf(atSource, "source")).not.toEqual(ends);
+  await exportNow();
+  expect(await importWith()).toMatchObject({ code: 0 });
+  expect(await endsOf(atCopy, "after")).toEqual(ends);
+});
+
 test("a window of a fixed length keeps the offset that its zone had", async () => {
   const { atCopy, file, importWith } = await openPair("offset");
   // Berlin has never had this offset, so the words alone can't give it.
