@@ -3,7 +3,7 @@
  * tests.
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
- * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests (test/plan.ts).
+ * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
  *   Slow tests and simulations run on the current long-term release of Node.js, on which simulations are faster.
  *   Real processes run on the version of the container image, except for a few on the installed one, which in CI is
  *   the oldest supported.
@@ -20,7 +20,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism, constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { imageNode, longTermNode, nodeDirectory } from "./test/node-versions.ts";
-import { deepFiles, isCore, onInstalledNode } from "./test/plan.ts";
+import { deepFiles, isCore, onInstalledNode, testFiles } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
@@ -151,17 +151,18 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   const coreFiles = deepFiles(root).filter(isCore);
   const early = coreFiles.filter((file) => onInstalledNode.test(file));
   const files = coreFiles.filter((file) => !early.includes(file));
+  const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
   const searchPath = preferredPath(longTermNode);
   // Slow tests wait a fifth of their time, which a further worker uses.
   const workers = `--maxWorkers=${availableParallelism() + 1}`;
   return [
     [
-      { args: ["--project=slow", workers], effort: "0.1", searchPath },
+      { args: ["--project=slow", workers, ...otherSlowFiles], effort: "0.1", searchPath },
       { args: ["--project=processes", "--maxWorkers=1", ...early] },
     ],
     [
       { args: ["--project=processes", ...files], searchPath: preferredPath(imageNode(root)) },
-      { args: ["--project=simulations", ...quick, ...files], isInBackground: true, effort: "0.35", searchPath },
+      { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true, searchPath },
     ],
   ];
 }

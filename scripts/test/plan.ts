@@ -6,17 +6,17 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { importsOf } from "../tidy-layers.ts";
 
-/** The deep files that CI runs. Keep `.ci/run` within 20 minutes. */
+/** The files that CI runs at full effort. Keep `.ci/run` within 20 minutes. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
-  /e2e\/test\/(?:cluster-chaos|cli|datastore-lost|exactly-once|python|release-data|systemd)\.deep/,
+  /e2e\/test\/(?:cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|python|release-data|systemd)\.deep/,
   /server\/test\/redis-scripts\.deep/,
   // Installing with npm and pip, from git and from the files of a release.
   /e2e\/test\/install\.deep/,
   // Plans: from the guide, and while leaders and workers are killed.
-  /e2e\/test\/(?:plans-guide|middleware|middleware-guide|sdk-plans)\.deep/,
-  // The generated commands and the simulator, at a third of their effort. The soak runs thousands of seeds.
-  /e2e\/test\/fuzz\.test|simulator\/test\/clusters\.deep/,
+  /e2e\/test\/(?:plans-guide|middleware|middleware-guide|proxies|sdk-plans)\.deep/,
+  // The generated commands and the simulator.
+  /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism)\.deep/,
 ];
 
 /** The real processes of the core that run on the installed Node.js, instead of on that of the container image. */
@@ -31,7 +31,7 @@ export function deepFiles(root: string): string[] {
 }
 
 /** Lists the test files of all packages, as sorted paths from `root`. */
-function testFiles(root: string): string[] {
+export function testFiles(root: string): string[] {
   return readdirSync(path.join(root, "packages"))
     .map((name) => path.join("packages", name, "test"))
     .filter((folder) => existsSync(path.join(root, folder)))

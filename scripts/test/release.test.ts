@@ -1,4 +1,4 @@
-/** What a release refuses. packages/e2e/test/release.deep.test.ts makes a whole one. */
+/** What a release refuses. packages/e2e/test/release.slow.test.ts makes a whole one. */
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
