@@ -163,8 +163,8 @@ function sharedOf(migration: Migration, states: readonly OldState[]): readonly S
   const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
   const shortestMs = untilMs === 0 ? 0 : Math.min(...earlier.map((each) => each.shortestMs));
   const history = {
-    retention: { untilMs, shortestMs },
-    retentions: retentionsOf({ version: 0, rules: newestRules(states) }),
+    earlierRetention: { untilMs, shortestMs },
+    retentionRules: retentionsOf({ version: 0, rules: newestRules(states) }),
     keptSince: [],
     floors: [],
     windows: { version: 0, rules: [] },

@@ -88,7 +88,7 @@ export class ShardExport {
           for (const entry of this.#entriesIn(database, slot)) yield { database, entry };
   }
 
-  /** Visiting each slot of the other databases would take most of the time of a small export. */
+  /** Visiting each slot of the other databases would slow down a small export. */
   #usedDatabases(): readonly number[] {
     const held = new Set([...this.#holds.keys()].map((place) => place % systemDatabase));
     const hasEntries = (database: number): boolean =>

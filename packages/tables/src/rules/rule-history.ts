@@ -16,9 +16,9 @@ export interface EarlierRetention {
 }
 
 export interface RuleHistory {
-  readonly retention: EarlierRetention;
+  readonly earlierRetention: EarlierRetention;
   /** The present retentions, as rules without other properties. A target with other rules counts them as earlier ones. */
-  readonly retentions: RuleList;
+  readonly retentionRules: RuleList;
   readonly keptSince: KeptSince;
   readonly floors: Floors;
   /** If some windows remember a change, all windows, as rules without other properties. */
@@ -26,8 +26,8 @@ export interface RuleHistory {
 }
 
 export const ruleHistoryCodec: Codec<RuleHistory> = codec.struct<RuleHistory>({
-  retention: codec.struct<EarlierRetention>({ untilMs: codec.varint, shortestMs: codec.varint }),
-  retentions: rulesCodec,
+  earlierRetention: codec.struct<EarlierRetention>({ untilMs: codec.varint, shortestMs: codec.varint }),
+  retentionRules: rulesCodec,
   keptSince: keptSinceCodec,
   floors: floorsCodec,
   windows: rulesCodec,
@@ -35,12 +35,14 @@ export const ruleHistoryCodec: Codec<RuleHistory> = codec.struct<RuleHistory>({
 
 /** Returns the history of two shards together. They have the same rules, so the retentions and windows of either will do. */
 export function joinedHistory(one: RuleHistory, other: RuleHistory): RuleHistory {
-  const earlier = [one.retention, other.retention].filter(({ untilMs }) => untilMs > 0);
+  const earlier = [one.earlierRetention, other.earlierRetention].filter(({ untilMs }) => untilMs > 0);
   const untilMs = Math.max(0, ...earlier.map((each) => each.untilMs));
   return {
-    retention:
-      untilMs === 0 ? one.retention : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
-    retentions: one.retentions,
+    earlierRetention:
+      untilMs === 0
+        ? one.earlierRetention
+        : { untilMs, shortestMs: Math.min(...earlier.map((each) => each.shortestMs)) },
+    retentionRules: one.retentionRules,
     keptSince: laterOf(one.keptSince, other.keptSince),
     floors: higherFloors(one.floors, other.floors),
     windows: one.windows,

@@ -133,29 +133,33 @@ export class RuleTable implements StateTable, TrackedEntries {
   get history(): RuleHistory {
     const { keptSince, floors } = this;
     const windows = changedWindowsOf(this.listInForce);
-    return { retention: this.#before, retentions: retentionsOf(this.list), keptSince, floors, windows };
+    return { earlierRetention: this.#before, retentionRules: retentionsOf(this.list), keptSince, floors, windows };
   }
 
   /** Adds the history of an export, whose rules have been set. */
   importHistory(history: RuleHistory, { hasKeys, hasStoredReplies, bornUntilMs }: ImportingShard): void {
     // An edited file may have other properties there.
-    const exported = new RuleSet(retentionsOf(history.retentions));
+    const exported = new RuleSet(retentionsOf(history.retentionRules));
     // The source's requests meet a change of retention only if this shard has other rules besides.
     const retention = haveSameRetentions(exported, this.given)
-      ? history.retention
-      : earlierRetention(history.retention, exported, Math.max(history.retention.untilMs, bornUntilMs));
+      ? history.earlierRetention
+      : earlierRetention(history.earlierRetention, exported, Math.max(history.earlierRetention.untilMs, bornUntilMs));
     if (!this.isPresent() && history.floors.length === 0 && retention.untilMs === 0) return;
     this.tracker.beforeChange(0);
-    const joined = joinedHistory(this.history, { ...history, retention });
+    const joined = joinedHistory(this.history, { ...history, earlierRetention: retention });
     const keptSince = earlierOf(this.keptSince, history.keptSince);
-    this.#takeHistory({ ...joined, keptSince, retention: hasStoredReplies ? joined.retention : retention });
+    this.#takeHistory({
+      ...joined,
+      keptSince,
+      earlierRetention: hasStoredReplies ? joined.earlierRetention : retention,
+    });
     this.#take(this.given, withChangedWindows(this.#set, history.windows, hasKeys));
   }
 
-  #takeHistory({ retention, keptSince, floors }: RuleHistory): void {
-    this.#before = retention;
-    this.keptSince = keptSince;
-    this.floors = floors;
+  #takeHistory(history: RuleHistory): void {
+    this.#before = history.earlierRetention;
+    this.keptSince = history.keptSince;
+    this.floors = history.floors;
   }
 
   setFloors(floors: Floors): void {
