@@ -6,7 +6,7 @@ export type Point = readonly [atMs: number, ...figures: readonly (number | null)
 /** A sum and the number of measurements in it, such as the total duration of some writes and their count. */
 export type Sample = readonly [sum: number, count: number];
 
-/** Computes the figures of a point from the means of its samples. */
+/** Computes the figures of a point from the means of its samples. All points of a curve have as many figures. */
 export type FiguresOf = (means: readonly (number | null)[]) => readonly (number | null)[];
 
 export const fineStepMs = 10_000;
@@ -20,7 +20,9 @@ class Steps {
   readonly #stepMs: number;
   readonly #pointsMax: number;
   readonly #figuresOf: FiguresOf;
-  readonly points: Point[] = [];
+  /** The numbers of all points in a row, with NaN for null. An array for each point would take ten times the memory. */
+  readonly #numbers: number[] = [];
+  #width = 0;
   /** The sums of the current step. Undefined until it has a sample. */
   #sums: readonly Sample[] | undefined;
   #endMs = 0;
@@ -36,8 +38,10 @@ class Steps {
     const isComplete = atMs >= this.#endMs && this.#sums !== undefined;
     if (isComplete) {
       const means = (this.#sums ?? []).map(([sum, count]) => (count === 0 ? null : sum / count));
-      this.points.push([this.#endMs, ...this.#figuresOf(means)]);
-      if (this.points.length > this.#pointsMax) this.points.shift();
+      const point = [this.#endMs, ...this.#figuresOf(means)];
+      this.#width = point.length;
+      for (const figure of point) this.#numbers.push(figure ?? Number.NaN);
+      if (this.#numbers.length > this.#pointsMax * this.#width) this.#numbers.splice(0, this.#width);
     }
     if (atMs >= this.#endMs) {
       this.#endMs = (Math.floor(atMs / this.#stepMs) + 1) * this.#stepMs;
@@ -49,6 +53,15 @@ class Steps {
       return [earlierSum + sum, earlierCount + count];
     });
     return isComplete;
+  }
+
+  points(): readonly Point[] {
+    const points: Point[] = [];
+    for (let at = 0; at < this.#numbers.length; at += this.#width) {
+      const [atMs = 0, ...figures] = this.#numbers.slice(at, at + this.#width);
+      points.push([atMs, ...figures.map((figure) => (Number.isNaN(figure) ? null : figure))]);
+    }
+    return points;
   }
 }
 
@@ -69,8 +82,9 @@ export class Curve {
 
   /** The points, oldest first. */
   get points(): readonly Point[] {
-    const [first] = this.#fine.points;
-    const earlier = first === undefined ? [] : this.#coarse.points.filter(([atMs]) => atMs < first[0]);
-    return [...earlier, ...this.#fine.points];
+    const fine = this.#fine.points();
+    const [first] = fine;
+    const earlier = first === undefined ? [] : this.#coarse.points().filter(([atMs]) => atMs < first[0]);
+    return [...earlier, ...fine];
   }
 }

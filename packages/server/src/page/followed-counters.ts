@@ -14,7 +14,7 @@ import { Curve, fineStepMs, type Point } from "./curve.ts";
 import { SearchRound } from "./search-round.ts";
 
 /**
- * The maximum number of sampled counters, at about 20 kB each. The one that was least recently viewed, busy or scarce
+ * The maximum number of sampled counters, at under 20 kB each. The one that was least recently viewed, busy or scarce
  * is dropped.
  */
 const countersMax = 200;

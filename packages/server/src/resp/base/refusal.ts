@@ -10,25 +10,25 @@ import { detailText } from "../../common/outcome-values.ts";
 export const evictedText =
   "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
 
-const encodedByCode = new Map<ErrorCode, Uint8Array>();
-
 type Failure = Extract<OutcomeValue, { readonly type: "error" }>;
 
-/** The latest refusals with details. All callers of a run share one outcome, and those of several runs take turns. */
-const encodedByOutcome = new Map<Failure, Uint8Array>();
-const encodedOutcomesMax = 256;
+/** The latest refusals. All callers of a run share one outcome, and those of several runs take turns. */
+const latest = new Map<Failure | ErrorCode, Uint8Array>();
+/** A small buffer keeps its whole block of Node.js' pool alive, so `latest` has only those of one block. */
+let block: ArrayBufferLike | undefined;
 
 /** Returns the encoded error reply. It is cached, because refusals can be as frequent as additions. */
 export function encodedError(outcome: Failure): Uint8Array {
   const { code, detail } = outcome;
-  const known = detail === undefined ? encodedByCode.get(code) : encodedByOutcome.get(outcome);
+  const key = detail === undefined ? code : outcome;
+  const known = latest.get(key);
   if (known !== undefined) return known;
   const text = detail === undefined ? redisErrorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
   const fields = fieldsText(outcome);
   const encoded = Buffer.from(fields === "" ? `-${text}\r\n` : `-${text}; ${fields}\r\n`);
-  if (encodedByOutcome.size === encodedOutcomesMax) encodedByOutcome.clear();
-  if (detail === undefined) encodedByCode.set(code, encoded);
-  else encodedByOutcome.set(outcome, encoded);
+  if (encoded.buffer !== block) latest.clear();
+  block = encoded.buffer;
+  latest.set(key, encoded);
   return encoded;
 }
 
