@@ -8,10 +8,18 @@ import { SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
 import type { ChaosCluster } from "./chaos-cluster.ts";
 import { type ChaosOptions, type ChaosResult, runChaos } from "./chaos.ts";
-import { drawFault, type Fault, faultsOf, kill } from "./faults.ts";
+import { drawFault, type Fault, type FaultContext, faultsOf, kill } from "./faults.ts";
 import { Ledger, patienceMs } from "./ledger.ts";
 import type { Admissions } from "./plan-ledger.ts";
-import { type Sample, sampleDatabase, sampleLiveMemory, sampleProcess, type Trend, trendsOf } from "./resources.ts";
+import {
+  liveMemory,
+  type Sample,
+  sampleDatabase,
+  sampleLiveMemory,
+  sampleProcess,
+  type Trend,
+  trendsOf,
+} from "./resources.ts";
 
 export interface EnduranceResult extends ChaosResult {
   /** The average over the whole run, including its outages. */
@@ -49,7 +57,7 @@ export async function runEndurance(options: EnduranceOptions): Promise<Endurance
       if (round % 2 === 0) yield round < 4 || round % 4 === 0 ? split : merge;
       // Each shard takes memory, so all these samples follow a merge.
       const measuresLive = options.isMemoryRun && round % 4 === 2;
-      const run = (): Promise<void> => (isWatched ? watch(cluster, samples, measuresLive) : delay(quietMs));
+      const run: Fault["run"] = (context) => (isWatched ? watch(context, samples, measuresLive) : delay(quietMs));
       yield { name: "no fault", weight: 0, run };
       // A problem may end the run after any fault.
       requestsPerSecond = Math.round(((ledger?.requests ?? 0) * 1000) / (performance.now() - startMs));
@@ -100,13 +108,18 @@ const merge: Fault = {
 };
 
 /** Samples the first node, and the size of the datastore, once a second during a time without faults. */
-async function watch({ nodes, datastore }: ChaosCluster, samples: Sample[], measuresLive: boolean): Promise<void> {
+async function watch({ cluster, note }: FaultContext, samples: Sample[], measuresLive: boolean): Promise<void> {
+  const { nodes, datastore } = cluster;
   const { server, dataDirectory } = nodes[0] as LocalNode;
   for (let ms = 0; ms < quietMs; ms += 1_000) {
     await delay(1_000);
     if (server.pid !== undefined && server.isRunning) samples.push(sampleProcess(server.pid, dataDirectory));
   }
-  if (measuresLive) samples.push(await sampleLiveMemory(nodes[0] as LocalNode));
+  if (measuresLive) {
+    const sample = await sampleLiveMemory(nodes[0] as LocalNode);
+    samples.push(sample);
+    note(`${liveMemory} ${sample[liveMemory]?.toFixed(1)}`);
+  }
   if (datastore === undefined) return;
   samples.push(await sampleDatabase(datastore.endpoints[0] as string));
 }
