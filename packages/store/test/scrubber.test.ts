@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { Scrubber } from "../src/files/scrubber.ts";
 import { pathOf } from "../src/format/state-file.ts";
-import { filesOf } from "../src/mod.ts";
+import { filesOf, StateStore } from "../src/mod.ts";
 import { disksIdle, newDisk, requests, StoredShard } from "./stored-shard.ts";
 
 test.each([64 * 1024, 2 * 1024 * 1024])("it takes a second for 16 MiB in reads of %i bytes", async (bytes) => {
@@ -57,4 +57,13 @@ test("a shard that waits for its turn keeps no other from compacting, and stops 
   release();
   await disksIdle();
   expect([shard.failures, shard.store.scrubStatus.damagedFiles]).toEqual([[], 0]);
+});
+
+test("shards that were removed don't make the rounds rarer", async () => {
+  const store = new StateStore(newDisk());
+  const empty = { position: 1, stateHash: "", dropped: 0, files: [], retained: [] };
+  for (let shard = 0; shard < 32; shard++) await store.update(shard, () => empty);
+  expect(store.scrubIntervalMs).toBe(2 * store.settings.scrubIntervalMsMin);
+  for (let shard = 1; shard < 32; shard++) await store.remove(shard);
+  expect(store.scrubIntervalMs).toBe(store.settings.scrubIntervalMsMin);
 });

@@ -139,7 +139,8 @@ export class StateStore {
 
   /** The time between two scrubs of a shard's files. */
   get scrubIntervalMs(): number {
-    const bytes = [...this.#shards.keys()].reduce((sum, shard) => sum + shardScrubBytes + this.bytesOf(shard), 0);
+    const remaining = [...this.#shards].filter(([, { manifest, isUnneeded }]) => manifest !== undefined || !isUnneeded);
+    const bytes = remaining.reduce((sum, [shard]) => sum + shardScrubBytes + this.bytesOf(shard), 0);
     return this.scrubber.intervalMsFor(bytes);
   }
 
