@@ -41,6 +41,7 @@ const keyOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 test("a curve has means of each 10 s for half an hour, of 4 min for a day, and nothing older", () => {
   const curve = new Curve();
+  expect(curve.lastAtMs).toBeNull();
   for (let atMs = beginMs; atMs < beginMs + 30 * hourMs; atMs += 5_000)
     curve.add(atMs, [
       [atMs - beginMs, 1],
@@ -48,6 +49,7 @@ test("a curve has means of each 10 s for half an hour, of 4 min for a day, and n
     ]);
   const { points } = curve;
   const lastMs = points.at(-1)?.[0] ?? 0;
+  expect(curve.lastAtMs).toBe(lastMs);
   expect(points.length).toBeLessThanOrEqual(540);
   expect(lastMs).toBeGreaterThan(beginMs + 30 * hourMs - 20_000);
   expect(lastMs - (points[0]?.[0] ?? 0)).toBeGreaterThan(23.9 * hourMs);

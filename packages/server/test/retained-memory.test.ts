@@ -1,5 +1,7 @@
 /** Tests that what a node remembers for a long time takes little memory. */
 import { collectGarbage } from "@quipu/platform/process/machine";
+import { Sampler } from "@quipu/shard";
+import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Curve } from "../src/page/curve.ts";
 import { encodedError } from "../src/resp/base/refusal.ts";
@@ -32,4 +34,18 @@ test("rare refusals don't each keep a block of the pool of buffers", () => {
   });
   const kept = replies.toReversed().filter(({ outcome, encoded }) => encodedError(outcome) === encoded);
   expect(kept).toEqual([replies.at(-1)]);
+});
+
+test("the sampler forgets shards that have no more changes", () => {
+  let nowMs = 0;
+  const sampler = new Sampler({ monotonicMs: () => nowMs });
+  const builder = new RecordBuilder();
+  builder.add(0, Uint8Array.of(1), 0, 1, 1);
+  const record = builder.finish({ node: 1, incarnation: 1, number: 1, epoch: 1 }, 1_000);
+  const before = liveBytes();
+  for (let shard = 0; shard < 10_000; shard++, nowMs += 1_000) sampler.applied(shard, record);
+  expect(sampler.busiestSlots).toEqual([]);
+  expect(liveBytes() - before).toBeLessThan(2_000_000);
+  // This keeps the sampler alive until here.
+  expect(sampler.busiestKeys(1)).toHaveLength(1);
 });

@@ -55,6 +55,10 @@ class Steps {
     return isComplete;
   }
 
+  lastAtMs(): number | null {
+    return this.#numbers.at(-this.#width) ?? null;
+  }
+
   points(): readonly Point[] {
     const points: Point[] = [];
     for (let at = 0; at < this.#numbers.length; at += this.#width) {
@@ -78,6 +82,11 @@ export class Curve {
   add(atMs: number, samples: readonly Sample[]): boolean {
     this.#coarse.add(atMs, samples);
     return this.#fine.add(atMs, samples);
+  }
+
+  /** The time of the newest point, or null if there is none. */
+  get lastAtMs(): number | null {
+    return this.#fine.lastAtMs();
   }
 
   /** The points, oldest first. */

@@ -203,7 +203,7 @@ export class Overviews {
       counters: this.#survey.counters(user),
       holds: this.#survey.holds(user),
       transactions: user.isAdmin ? stuckTransactions(this.#options.transactions) : [],
-      day: { lastAtMs: this.day.load.points.at(-1)?.[0] ?? null, events: this.day.events.slice(0, eventsMax) },
+      day: { lastAtMs: this.day.load.lastAtMs, events: this.day.events.slice(0, eventsMax) },
     };
   }
 }

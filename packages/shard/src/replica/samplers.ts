@@ -86,6 +86,8 @@ export class Sampler {
   get busiestSlots(): readonly BusySlot[] {
     return [...this.#shards].flatMap(([shard, { slots }]) => {
       const [slot, share] = slots.shares(this.#clock.monotonicMs())[0] ?? [0, 0];
+      // The shard may have been merged or moved away.
+      if (slots.samples === 0) this.#shards.delete(shard);
       return slots.samples < slotSamplesMin || share < slotShareMin ? [] : [{ shard, slot, share }];
     });
   }
