@@ -6,6 +6,7 @@ import { submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { locationOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, skipShardNumbers } from "@quipu/simulator/testing";
+import { collectionsWith } from "@quipu/testkit/fixtures/heap";
 import { expect, test, vi } from "vitest";
 import {
   ArchiveFiles,
@@ -118,9 +119,10 @@ async function start(nodes = 1) {
     /** Loads a standby from the location. It fetches records only when it is asked for something. */
     follow: async () => {
       const backup = await files.open(first);
-      const onStopped = vi.fn();
+      const [onStopped, sink] = [vi.fn(), archive.sink(1)];
+      const reaches = vi.spyOn(sink, "reaches");
       const follower = await StandbyFollower.load((await archive.since(backup, Infinity)).later ?? backup, {
-        ...{ source, clock, sink: archive.sink(1), random: random() },
+        ...{ source, clock, sink, random: random() },
         ...{ onHandler: vi.fn(), onAway: vi.fn(), onStopped },
         readOnly: () => new QuipuError("READ_ONLY", "a standby"),
       });
@@ -134,7 +136,7 @@ async function start(nodes = 1) {
         await cluster.until(() => caller.replies.length > 0);
         return caller.replies[0]?.slice(2);
       };
-      return { follower, onStopped, read, finish: () => during(cluster, follower.finish()) };
+      return { follower, onStopped, reaches, read, finish: () => during(cluster, follower.finish()) };
     },
   };
 }
@@ -206,6 +208,41 @@ test("the archive follows shards with high numbers, and drops those that its old
   expect(await location.blobs.list("log/7/shard-1/")).toEqual([]);
   expect(JSON.stringify(await archived.sink(1).readReaches())).not.toContain('"shard":1,');
   expect(await restore()).toMatchObject({ shards: [0, high, high + 1], next: 3 });
+});
+
+test("an archiver and a standby drop their notes about a shard that the cluster has forgotten", async () => {
+  const { add, archive, backUp, cluster, files, follow, location, merge, node, restore, split } = await start();
+  const [settle, standby, high] = [archive(), await follow(), 1_900_000_000];
+  await cluster.result(skipShardNumbers(node, high));
+  await split(0, 7);
+  await settle();
+  await standby.finish();
+  await merge(high, 0);
+  await settle();
+  await standby.finish();
+  await cluster.until(() => cluster.remains(high).length === 0);
+  await cluster.result(node.topology?.change({ type: "forgetShard", shard: high }));
+  const { description } = await files.open(await backUp());
+  await new ArchiveFiles({ ...location, cluster: "7" }).trim(description);
+  await merge(1, 0);
+  await add();
+  await settle();
+  await standby.finish();
+  expect(standby.follower.map.merged.map(({ source }) => source)).toEqual([1]);
+  expect(await collectionsWith(high)).toEqual([]);
+  expect(await standby.read("read")).toBe("2");
+  expect(await restore()).toMatchObject({ shards: [0], next: 3 });
+});
+
+test("a standby reports the end of a shard once, and writes nothing after it has stopped", async () => {
+  const { cluster, follow, merge } = await start();
+  const { follower, finish, reaches } = await follow();
+  await merge(1, 0);
+  await finish();
+  const reports = reaches.mock.calls.length;
+  await during(cluster, follower.stop());
+  expect(reaches.mock.calls).toHaveLength(reports);
+  expect(reaches.mock.calls.flat(2).filter(({ merged }) => merged !== undefined)).toHaveLength(1);
 });
 
 test("backups, standbys and histories cross a time in which shard 0 has no slots", async () => {

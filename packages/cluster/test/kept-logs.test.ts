@@ -1,4 +1,5 @@
 /** The log that a node keeps for a standby or a backup has a limit. */
+import { ShardMap } from "@quipu/routing";
 import { defaultSnapshotSettings } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
@@ -70,4 +71,12 @@ test("a nearly full datastore keeps the log of an archiver through a long round,
     return kept.limitOf(0, { position: 9, recordBytes: 0 });
   });
   expect(limits).toEqual([7, 7, 7, 7, 7, Infinity]);
+});
+
+test("only the positions of forgotten shards are dropped", () => {
+  const [kept] = setUp();
+  for (const shard of [0, 1, 2]) kept.add(shard, { position: 7, recordBytesBefore: 0 });
+  const map = ShardMap.even(1);
+  kept.forget(new ShardMap(map.epoch, map.ranges, { nextShard: 2, forgotten: { merges: 1, below: 2 } }));
+  expect([0, 1, 2].map((shard) => kept.limitOf(shard, { position: 9, recordBytes: 0 }))).toEqual([7, Infinity, 7]);
 });

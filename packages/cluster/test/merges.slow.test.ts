@@ -8,6 +8,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { SimulatedDisk } from "@quipu/simulator";
 import { announceSplit, skipShardNumbers, OperatedCluster, PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
+import { collectionsWith } from "@quipu/testkit/fixtures/heap";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { mergeShards, requestMerge } from "../src/admin/merge-shards.ts";
 import { splitShard } from "../src/admin/split-shard.ts";
@@ -308,6 +309,21 @@ test.each([
     cluster.allFine();
   },
 );
+
+test("nodes keep no note about a shard that the map has forgotten", async () => {
+  const first = 1_900_000_000;
+  const cluster = await forgetful(4, "raft", first);
+  const client = new Counting(cluster, 3, "");
+  // A connection and a router each keep one map, which must not be among those that name the shard.
+  const count = (): Promise<void> => (client.go(), cluster.until(() => client.isWhole));
+  await count();
+  await renumber(cluster, 1, [client]);
+  expect(await collectionsWith(first)).not.toEqual([]);
+  await renumber(cluster, await renumber(cluster, first, [client]), [client]);
+  await cluster.run(1_000);
+  await count();
+  expect(await collectionsWith(first)).toEqual([]);
+});
 
 test("a node that has missed a forgotten merge ends once, and then catches up and deletes the shard", async () => {
   const cluster = await forgetful(3, "raft", 2);

@@ -1,5 +1,5 @@
 /** The verdict of an endurance run on a resource. */
-import { liveMemory, trendsOf } from "@quipu/testkit/chaos/resources";
+import { liveMemory, problemOf, trendsOf } from "@quipu/testkit/chaos/resources";
 import { expect, test } from "vitest";
 
 const verdictOn = (amountAt: (at: number) => number): boolean | undefined =>
@@ -19,5 +19,7 @@ test("live memory may not even grow slowly", () => {
 });
 
 test("a resource without samples in the last third does not pass", () => {
-  expect(trendsOf([{ disk: 1 }, { disk: 1 }, {}])).toMatchObject([{ resource: "disk", isLevel: false }]);
+  const trends = trendsOf([{ disk: 1 }, { disk: 1 }, {}]);
+  expect(trends).toMatchObject([{ resource: "disk", isLevel: false }]);
+  expect(trends.map(problemOf)).toEqual(["disk has too few samples; run for longer"]);
 });

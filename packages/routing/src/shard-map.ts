@@ -200,6 +200,11 @@ export class ShardMap implements ShardHistory {
     return shard < this.forgotten.below && !this.remembered.has(shard);
   }
 
+  /** Deletes the forgotten shards from notes by shard, which would otherwise grow with every merge. */
+  prune(...notes: readonly (Map<number, unknown> | Set<number>)[]): void {
+    for (const each of notes) for (const shard of each.keys()) if (this.isForgotten(shard)) each.delete(shard);
+  }
+
   /** The shards that exist, are announced, or have ended and are not forgotten. */
   get remembered(): ReadonlySet<number> {
     return (this.#remembered ??= new Set([

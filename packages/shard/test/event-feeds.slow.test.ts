@@ -5,6 +5,7 @@ import { ShardMap, SlotSet } from "@quipu/routing";
 import { channelDatabases, CounterMachine } from "@quipu/state";
 import { expect, test, vi } from "vitest";
 import { EventLink, type EventQuery, EventService, EventSources, KeyEvents, Subscriber } from "../src/mod.ts";
+import type { ShardEvents } from "../src/events/shard-events.ts";
 import { allSlots, SlotPositions } from "../src/events/slot-positions.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
@@ -108,6 +109,26 @@ test("a feed names its owner", () => {
   events.open({ ...prefix("k"), user: { owner: "shop", limits: {} } });
   clock.advance(100);
   expect(added.mock.lastCall?.[0].query.user?.owner).toBe("shop");
+});
+
+test("a replica tells where the last 128 epochs ended, and a reader from before them gets present values", () => {
+  const [{ sources }, query] = [new TwoNodes(), prefix("k")];
+  sources.add({ query } as never);
+  const source = sources.serving(0) as ShardEvents;
+  const epoch = vi.spyOn(source.machine, "epoch", "get");
+  const nothing = { changes: [], warnings: [], messages: [], byScripts: new Map(), merge: undefined, isWhole: true };
+  for (let next = 2; next <= 200; next++) {
+    epoch.mockReturnValue(next);
+    const split = { leaving: SlotSet.of([[next, next]]), base: next };
+    source.applied({ ...nothing, position: lsn(next), split, bytes: new Uint8Array() } as never);
+  }
+  const endOf = (leg: number): unknown => {
+    const receive = vi.fn();
+    const legOf = () => ({ epoch: leg, isLive: true });
+    source.join({ query, legOf, seenIn: () => SlotPositions.all(leg), wants: () => true, receive } as never);
+    return receive.mock.lastCall?.[1].end.departure?.upTo;
+  };
+  expect([72, 73, 199].map(endOf)).toEqual([undefined, 74, 200]);
 });
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);

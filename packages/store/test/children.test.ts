@@ -35,3 +35,13 @@ test("a child that is deleted holds back no parent, and neither does one of an a
   await restarted.reject(0);
   expect(await restarted.manifest(0)).toMatchObject({ isRejected: true, children: [1] });
 });
+
+test("a forgotten child holds back no parent, and a forgotten shard keeps its state until that is removed", async () => {
+  const store = new StateStore(newDisk());
+  await store.update(1, at(100));
+  await store.update(2, at(100));
+  await store.remove(1);
+  store.forget({ isForgotten: (shard) => shard === 1 || shard === 2 });
+  expect([store.awaits(1), store.awaits(3)]).toEqual([false, true]);
+  expect(await store.shards()).toEqual([2]);
+});

@@ -290,7 +290,10 @@ export class LogArchiver {
       await sink.reaches([...this.#unsaid.values()]);
       this.#unsaid.clear();
       // Release the log only after the reports are stored: after a restart, they are all that this node knows.
-      for (const shard of this.#progress.keys()) this.#release(shard, round);
+      for (const shard of this.#progress.keys()) {
+        if (shards.map.isForgotten(shard) && shards.find(shard) === undefined) this.#progress.delete(shard);
+        else this.#release(shard, round);
+      }
       if (round.isComplete) this.#archivedMs = beganMs;
       this.#failingSinceMs = undefined;
     } catch (error) {

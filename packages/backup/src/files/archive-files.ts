@@ -131,7 +131,7 @@ export class ArchiveFiles {
           hasGrown ||= merged.length !== before?.merged?.length;
           reported.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? before?.last, merged });
         }
-        if (hasGrown) await this.#dropForgotten(reported);
+        if (hasGrown) await this.#dropForgotten(reported, stored);
         await putPart(this.#options, this.#reachName(member), [Buffer.from(JSON.stringify([...reported.values()]))]);
       },
       readReaches: () => this.#reaches(),
@@ -353,7 +353,7 @@ export class ArchiveFiles {
   }
 
   /** Drops the reports of shards that even the oldest backup has forgotten. */
-  async #dropForgotten(reported: Map<number, ArchiveReach>): Promise<void> {
+  async #dropForgotten(reported: Map<number, ArchiveReach>, tags: Map<number, RecordTag>): Promise<void> {
     const name = `${this.#prefix}trimmed`;
     const bytes = await this.#options.blobs.get(name);
     let stored: unknown;
@@ -366,10 +366,9 @@ export class ArchiveFiles {
     }
     if (!isStoredMap(stored)) return;
     const map = fromStoredMap(stored);
-    for (const [shard, reach] of reported) {
-      if (map.isForgotten(shard)) reported.delete(shard);
-      else reported.set(shard, { ...reach, merged: reach.merged?.filter((each) => !map.isForgotten(each.shard)) });
-    }
+    map.prune(reported, tags);
+    for (const [shard, reach] of reported)
+      reported.set(shard, { ...reach, merged: reach.merged?.filter((each) => !map.isForgotten(each.shard)) });
   }
 }
 

@@ -86,9 +86,11 @@ export class StandbyFollower implements ShardSet {
    * arrives.
    */
   readonly #confirmations = new Map<number, { readonly atMs: number; readonly position: number }>();
-  /** The last reaches of the shards that merges have ended. */
-  readonly #ended: ArchiveReach[] = [];
+  /** The last reaches of the shards that merges have ended, until they are stored. */
+  readonly #ended = new Set<ArchiveReach>();
   readonly #cancels = new Set<() => void>();
+  /** Settles when the last fetches of the ended shards are over, and their files are dropped. */
+  #dropping: Promise<void> = Promise.resolve();
   #map: ShardMap;
   #router: Router | undefined;
   /** The task that stores fetched records. Undefined before {@link start}. */
@@ -103,7 +105,13 @@ export class StandbyFollower implements ShardSet {
     this.#options = options;
     this.#cluster = description.cluster;
     this.#workspace = options.store && new Workspace(options.store, options.clock);
-    this.#fetched = new FetchedLogs(options.sink);
+    this.#fetched = new FetchedLogs({
+      write: (...piece) => options.sink.write(...piece),
+      reaches: async (reaches) => {
+        await options.sink.reaches(reaches);
+        for (const reach of reaches) this.#ended.delete(reach);
+      },
+    });
     this.#map = fromStoredMap(description.map);
     this.#completeMs = description.cutMs;
   }
@@ -138,7 +146,7 @@ export class StandbyFollower implements ShardSet {
   /** Stops following, and stores the fetched records. The state can still be read, but becomes stale. */
   async stop(): Promise<void> {
     this.#stop();
-    await Promise.allSettled(this.#fetching.values());
+    await Promise.allSettled([...this.#fetching.values(), this.#dropping]);
     await this.#storing?.close();
     await this.#store();
   }
@@ -268,12 +276,12 @@ export class StandbyFollower implements ShardSet {
     const { shard, machine } = source;
     const { epoch, isFrozen, logTimeMs } = machine;
     const merged = [{ shard, epoch: isFrozen ? epoch : epoch + 1, atMs }];
-    this.#ended.push({ ...reachOf(source, Math.min(this.#completeMs, logTimeMs)), merged });
+    this.#ended.add({ ...reachOf(source, Math.min(this.#completeMs, logTimeMs)), merged });
     this.#shards.delete(shard);
     source.close(stopped());
     // Files that stay do no harm, and the next start deletes them.
     const drop = (): Promise<void> | undefined => this.#workspace?.drop(machine).catch(() => undefined);
-    this.#fetching.set(shard, Promise.allSettled([this.#fetching.get(shard)]).then(drop));
+    this.#dropping = Promise.allSettled([this.#dropping, this.#fetching.get(shard)]).then(drop);
   }
 
   #hasEnded({ shard }: StandbyShard): boolean {
@@ -438,6 +446,18 @@ export class StandbyFollower implements ShardSet {
     const router = this.#routerNow();
     router.sendAgain(ofTarget, merge.targetSlots);
     router.sendAgain(ofSource, merge.sourceSlots);
+    // If the primary cluster is away, the next merge makes up for it.
+    this.#forget().catch((error: unknown) => error instanceof QuipuError || this.#fail(error));
+  }
+
+  /** Forgets the merged shards that the primary cluster has forgotten. */
+  async #forget(): Promise<void> {
+    const primary = fromStoredMap((await this.#options.source.cluster()).map);
+    // A shard whose split was not read yet would count as forgotten, along with one that has a higher number.
+    const unread = Math.min(...[...primary.remembered].filter((shard) => !this.#map.remembered.has(shard)));
+    for (const { source } of this.#map.merged)
+      if (source < unread && primary.isForgotten(source)) this.#map = this.#map.forget(source);
+    this.#map.prune(this.#fetching, this.#upToDateMs, this.#confirmations);
   }
 
   // Storing
@@ -612,7 +632,8 @@ class FetchedLogs {
       this.#closed.shift();
     }
     // The moment can change without a new record.
-    const text = JSON.stringify(reaches);
+    // The report of an ended shard comes only once, along with a change of the others.
+    const text = JSON.stringify(reaches?.filter(({ merged }) => merged === undefined));
     if (reaches === undefined || text === this.#storedReaches) return;
     await this.#sink.reaches(reaches);
     this.#storedReaches = text;

@@ -80,7 +80,8 @@ export class LeaderSpread {
   }
 
   #reconcile(): void {
-    const { logs, member } = this.#options;
+    const { logs, member, topology } = this.#options;
+    topology.map?.prune(this.#transfers);
     if (this.#options.metadata.isStalled) this.#leaveMetadata();
     else if (logs.size === 1) this.#alignLeaders(logs.get(0) as LogView);
     // With a single log there is nothing to spread, so its leader stays unless it must not lead.

@@ -83,6 +83,7 @@ export class MergeController {
 
   async #reconcile(): Promise<void> {
     const { merges = [], merged = [] } = this.#options.topology.map ?? {};
+    for (const id of this.#failures.keys()) if (!merges.some((merge) => merge.id === id)) this.#failures.delete(id);
     for (const announced of merges) {
       const merge = this.#options.failpoint === "merge-without-jump" ? { ...announced, base: 0 } : announced;
       this.#lead(merge.target, () => this.#asTarget(merge));
@@ -119,7 +120,8 @@ export class MergeController {
     await forget(map);
     for (const shard of new Set([...logs.keys(), ...groups.made().map(shardOfGroup), ...(await store.shards())]))
       if (map.isForgotten(shard) && !this.#loop.isClosed) await this.#delete(shard);
-    for (const shard of this.#endedMs.keys()) if (map.isForgotten(shard)) this.#endedMs.delete(shard);
+    map.prune(this.#endedMs);
+    store.forget(map);
     this.#forgotten = map.forgotten.merges;
   }
 

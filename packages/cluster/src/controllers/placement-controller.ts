@@ -77,6 +77,7 @@ export class PlacementController {
   async #reconcile(): Promise<void> {
     const { logs, chainOf, topology } = this.#options;
     this.#watchMembers();
+    topology.map?.prune(this.#leadsSinceMs);
     for (const [shard, view] of logs) {
       const placement = topology.placementOf(shard);
       const isInPlace =

@@ -59,6 +59,7 @@ export class ReplicaController {
   #reconcile(): void {
     if (this.#loop?.isClosed === true) return;
     const { shards, logs, topology } = this.#options;
+    shards.map.prune(this.#cleared, this.#leaderlessMs);
     for (const shard of shards.map.shards) {
       const placement = topology.placementOf(shard);
       const isInPlace = shards.hasReplica(shard) && placement.phase === "everywhere" && !awaitsReplicas(placement);

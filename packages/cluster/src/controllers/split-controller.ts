@@ -74,6 +74,7 @@ export class SplitController {
     const register = topology.map;
     if (register === undefined) return undefined;
     for (const { child } of [...register.past, ...register.splits]) if (!logs.has(child)) this.#open(child);
+    register.prune(this.#openedMs);
     shards.learn(register);
     if (shards.map.forgotten.merges === register.forgotten.merges) return register;
     // The node's own map follows change by change, and one of them is no longer known.

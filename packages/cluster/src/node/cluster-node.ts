@@ -392,6 +392,7 @@ export class ClusterNode {
     };
     const forget = (map: ShardMap): Promise<void> => {
       this.#remoteShards?.forget(map);
+      context.shards.forget(map);
       return opening.forget(map);
     };
     const removeRemains = this.#datastore?.removeRemains.bind(this.#datastore);

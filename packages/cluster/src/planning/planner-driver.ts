@@ -175,6 +175,7 @@ export class PlannerDriver {
     const nowMs = clock.monotonicMs();
     if (nodes.length !== this.#nodes.count) this.#nodes = { count: nodes.length, sinceMs: nowMs };
     const register = topology.map ?? map;
+    map.prune(this.#memory);
     const shards = map.shards.flatMap((shard): readonly PlannedShard[] => {
       const found = seen.shards.get(shard);
       if (found === undefined) return [];

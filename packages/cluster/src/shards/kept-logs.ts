@@ -1,5 +1,6 @@
 /** Limits the trimming of each log to what backups, the archive and standby clusters have read. */
 import type { Clock } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
 import { defaultSnapshotSettings } from "@quipu/shard";
 
 export interface KeptLogsOptions {
@@ -64,6 +65,11 @@ export class KeptLogs {
     const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
     this.#kept.set(shard, ofShard.add(kept));
     return () => void ofShard.delete(kept);
+  }
+
+  /** Drops the notes about shards that the map has forgotten. */
+  forget(map: ShardMap): void {
+    map.prune(this.knownToArchiver, this.#kept, this.#keptWhole);
   }
 
   /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */

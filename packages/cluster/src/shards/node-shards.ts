@@ -237,6 +237,12 @@ export class NodeShards implements ShardSet {
     await this.#options.store.remove(shard);
   }
 
+  /** Drops the notes about shards that the map has forgotten. */
+  forget(map: ShardMap): void {
+    this.#keptLogs.forget(map);
+    this.#sampler.forget(map);
+  }
+
   /** Resolves to true if the store has a state of the shard. */
   hasState(shard: number): Promise<boolean> {
     return this.#options.store.has(shard);

@@ -304,8 +304,11 @@ export class EventReader {
     if (this.#isClosed) return;
     const newAbove = this.#seen.begun(slots, 0).highest(slots);
     this.#followed.set(shard, { shard, epoch, slots, isLive: this.#isLive, upTo: 0, newAbove });
-    if (this.#queue.length === 0) this.#takenSlots.set(shard, slots);
-    else this.#queue.push({ type: "mark", shard, slots, position: 0, isFirst: true });
+    if (this.#queue.length > 0)
+      return void this.#queue.push({ type: "mark", shard, slots, position: 0, isFirst: true });
+    this.#takenSlots.set(shard, slots);
+    if (this.#takenSlots.size <= this.#followed.size) return;
+    for (const each of this.#takenSlots.keys()) if (!this.#followed.has(each)) this.#takenSlots.delete(each);
   }
 
   /** Gives up a leg that no source reports to any more. */

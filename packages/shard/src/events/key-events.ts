@@ -215,7 +215,7 @@ export class KeyEvents implements ReaderHost {
     const { sources, feeds } = supply;
     sources.refresh();
     for (const reader of this.#readers) this.#connect(reader, supply);
-    feeds.check();
+    feeds.check(sources.map);
     // As long as there is one shard, every node has it.
     if (sources.map.nextShard > 1) feeds.announce(this.#readers);
   }

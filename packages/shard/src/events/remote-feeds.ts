@@ -4,6 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
 import type { EventQuery, Leg } from "./event.ts";
 import { type EventLink, pollMsMax, type PollReply } from "./event-messages.ts";
 import type { EventReader, Followed } from "./event-reader.ts";
@@ -126,7 +127,8 @@ export class RemoteFeeds {
   }
 
   /** Repeats the polls that have failed, and ends the readers that nobody serves. Call it periodically. */
-  check(): void {
+  check(map: ShardMap): void {
+    map.prune(this.#chosen);
     const nowMs = this.#clock.monotonicMs();
     for (const feed of [...this.#feeds.values()].flatMap((feeds) => [...feeds])) {
       if (feed.readers.size === 0) continue;

@@ -27,6 +27,8 @@ import type { SlotPositions } from "./slot-positions.ts";
 
 /** The pause between two slices of a search, in which the node does other work. */
 const pauseMs = 1;
+/** A reader that is this many splits and merges behind gets present values instead of single events. */
+const epochsMax = 128;
 
 /** A reader of a prefix that has missed the changes after `after`, up to `upTo`. */
 interface Absent {
@@ -64,7 +66,7 @@ export class ShardEvents implements KeyWatcher {
   readonly #shard: number;
   readonly #readers = new Set<Watcher>();
   readonly #journal: Journal;
-  /** By epoch, for those that began while this object watched. */
+  /** By epoch, for the last {@link epochsMax} that began while this object watched. */
   readonly #starts = new Map<number, EpochStart>();
   /** The readers that wait for a search, or are in one. One search serves all that arrived since the last one began. */
   readonly #absent = new Map<Watcher, Absent>();
@@ -145,6 +147,7 @@ export class ShardEvents implements KeyWatcher {
   /** Returns each single event after the position, or undefined if some may be missing. */
   #recentFor(reader: EventReader, { epoch }: Leg, after: number): readonly ReportedEvent[] | undefined {
     const { interest } = this.#options;
+    if (epoch <= this.machine.epoch - epochsMax) return undefined;
     // Before that, some of the slots may have changed in another shard.
     if (after < (this.#starts.get(epoch)?.position ?? 0)) return undefined;
     const recent = this.#journal.after(after, interest.covering(reader.query));
@@ -235,6 +238,7 @@ export class ShardEvents implements KeyWatcher {
   /** Ends the legs of all readers. Searches are given up, because the shard has other keys now. */
   #beginEpoch(start: EpochStart): void {
     this.#starts.set(this.machine.epoch, start);
+    this.#starts.delete(this.machine.epoch - epochsMax);
     this.#cancelSearch?.();
     this.#cancelSearch = undefined;
     for (const reader of this.#following) {

@@ -1,6 +1,6 @@
 /** Samples the changes of a node's shards, to find the busiest counters for operators, and slots for the planner. */
 import { type Clock, SeededRandom, stringOfBytes } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { keySlot, type ShardMap } from "@quipu/routing";
 import {
   type CounterMachine,
   eachKeyIn,
@@ -69,6 +69,11 @@ export class Sampler {
     });
     slots.trim();
     this.#keys.trim();
+  }
+
+  /** Drops the samples of shards that the map has forgotten. */
+  forget(map: ShardMap): void {
+    map.prune(this.#shards);
   }
 
   /** Returns up to `countMax` keys, the busiest first. */

@@ -55,6 +55,7 @@ export class HoldParts {
   async #reconcile(): Promise<void> {
     const { steps, rankOf, monitor } = this.#options;
     this.#followed = 0;
+    steps.map.prune(this.#seen);
     const asked: Promise<void>[] = [];
     for (const shard of steps.map.shards) {
       const parts = overdueOf(steps, shard);

@@ -83,6 +83,7 @@ export class Recovery {
     const { steps, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     for (const [name, { untilMs }] of this.#resting) if (nowMs > untilMs + restMsMax) this.#resting.delete(name);
+    steps.map.prune(this.#inProgress, this.#lags);
     const { shards } = steps.map;
     // Each shard has its share, so that no shard uses up all places.
     const share = Math.max(1, Math.floor(inProgressMax / shards.length));

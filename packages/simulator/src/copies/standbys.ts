@@ -76,7 +76,7 @@ export class Standbys {
       if (follower === undefined || swarm.merges === 0) continue;
       if (random.chance(1, looksPerRead)) this.#checkRead(follower).catch(fail);
       const { map } = follower;
-      if (map.merged.length > (lastMaps.get(follower) ?? map).merged.length) effects.count("standby followed a merge");
+      if (map.mergeCount > (lastMaps.get(follower) ?? map).mergeCount) effects.count("standby followed a merge");
       lastMaps.set(follower, map);
     }
     server.isCutOff = random.chance(1, 2) && !isOver();

@@ -19,6 +19,7 @@ import {
   type TwoCopies,
   twoCopiesOf,
 } from "@quipu/core";
+import { type ShardMap, shardNumberMax } from "@quipu/routing";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import {
   bytesOf,
@@ -116,8 +117,10 @@ export class StateStore {
   readonly #names = new Serial();
   #reading: Promise<void> | undefined;
   readonly #prepared = onceUnlessFailed(() => this.#prepare());
+  /** The last map that was passed to {@link forget}. */
+  #map: Pick<ShardMap, "isForgotten"> | undefined;
   #unfinished = 0;
-  #lastScratchNumber = 2 ** 31;
+  #lastScratchNumber = shardNumberMax + 1;
   #isClosed = false;
 
   constructor(disk: Disk, options: StateStoreOptions = {}) {
@@ -259,7 +262,15 @@ export class StateStore {
       if (await this.disk.exists(manifestPath(shard))) await this.disk.remove(manifestPath(shard));
       await this.disk.syncDirectory(storeDirectory);
       this.#set(entry, undefined);
+      if (shard > shardNumberMax) this.#shards.delete(shard);
     });
+  }
+
+  /** Drops the notes about shards that have ended long ago and have no state here. They stay unneeded. */
+  forget(map: Pick<ShardMap, "isForgotten">): void {
+    this.#map = map;
+    for (const [shard, { manifest }] of this.#shards)
+      if (manifest === undefined && map.isForgotten(shard)) this.#shards.delete(shard);
   }
 
   #change(shard: number, action: (entry: ShardEntry) => Promise<void>): Promise<void> {
@@ -272,7 +283,7 @@ export class StateStore {
       manifest: undefined,
       pins: this.pin(),
       changes: new Serial(),
-      isUnneeded: false,
+      isUnneeded: this.#map?.isForgotten(shard) === true,
     };
     this.#shards.set(shard, entry);
     return entry;

@@ -13,6 +13,7 @@ import { Ledger, patienceMs } from "./ledger.ts";
 import type { Admissions } from "./plan-ledger.ts";
 import {
   liveMemory,
+  problemOf,
   type Sample,
   sampleDatabase,
   sampleLiveMemory,
@@ -79,7 +80,7 @@ export async function runEndurance(options: EnduranceOptions): Promise<Endurance
     ...new Set(result.problems),
     ...(requestsPerSecond < requestsPerSecondMin ? [`only ${requestsPerSecond} requests per second got a reply`] : []),
     ...(admissions.leased === 0 ? ["no request was admitted from a lease"] : []),
-    ...trends.flatMap(({ resource, medians, isLevel }) => (isLevel ? [] : `${resource} grows: ${medians.join(", ")}`)),
+    ...trends.filter(({ isLevel }) => !isLevel).map(problemOf),
   ];
   return { ...result, problems, requestsPerSecond, admissions, trends };
 }

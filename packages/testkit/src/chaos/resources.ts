@@ -81,3 +81,9 @@ export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
     return { resource, medians, isLevel };
   });
 }
+
+/** Describes a trend that isn't level. */
+export function problemOf({ resource, medians }: Trend): string {
+  if (medians.some(Number.isNaN)) return `${resource} has too few samples; run for longer`;
+  return `${resource} grows: ${medians.join(", ")}`;
+}

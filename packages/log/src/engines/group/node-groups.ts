@@ -180,7 +180,8 @@ export class NodeGroups {
   /** Closes the group and removes it from the disk. Idempotent. */
   discard(group: number): Promise<void> {
     this.#gone.add(group);
-    if (this.#gone.size > goneMax) for (const oldest of [...this.#gone].slice(0, 1)) this.#gone.delete(oldest);
+    const [oldest = group] = this.#gone;
+    if (this.#gone.size > goneMax) for (const groups of [this.#gone, this.#opened]) groups.delete(oldest);
     return this.#inTurn(group, async () => {
       const driven = this.#groups.get(group);
       driven?.close();

@@ -32,8 +32,8 @@ export class Preparations {
   readonly #settings: GroupSettings;
   readonly #groups: NodeGroups;
   readonly #inProgress: Map<number, Preparation> = new Map();
-  /** Groups prepared here, with their initial voters. They may not be in a chain yet. */
-  readonly #prepared: Map<number, readonly MemberId[]> = new Map();
+  /** Groups prepared here. They may not be in a chain yet. */
+  readonly #prepared: Set<number> = new Set();
   /** Dropped groups, each with the tick in which this node last told another node about it. */
   readonly #dropped: Map<number, number> = new Map();
   /** The state of each group's first read barrier on this node. */
@@ -73,7 +73,9 @@ export class Preparations {
       await this.#drop(parameters).catch(() => undefined);
       throw error;
     }
-    this.#prepared.set(group, parameters.members);
+    for (const earlier of this.#prepared)
+      if (this.#groups.isOpened(earlier) || this.#groups.isGone(earlier)) this.#prepared.delete(earlier);
+    this.#prepared.add(group);
     return text;
   }
 
