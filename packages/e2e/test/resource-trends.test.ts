@@ -18,7 +18,8 @@ test("live memory may not even grow slowly", () => {
   expect(trendsOf(samples(0.02)).map(({ isLevel }) => isLevel)).toEqual([true, true]);
 });
 
-test("a resource without samples in the last third does not pass", () => {
+test("a resource without samples in one of the thirds does not pass", () => {
+  expect(trendsOf([{ [liveMemory]: 1 }, {}, { [liveMemory]: 1 }])).toMatchObject([{ isLevel: false }]);
   const trends = trendsOf([{ disk: 1 }, { disk: 1 }, {}]);
   expect(trends).toMatchObject([{ resource: "disk", isLevel: false }]);
   expect(trends.map(problemOf)).toEqual(["disk has too few samples; run for longer"]);

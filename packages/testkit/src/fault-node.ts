@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
-import { setFlagsFromString } from "node:v8";
+import { getHeapCodeStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describeError, exitCodeOf } from "@quipu/platform/process/exit";
 import { type Command, defaultLimits, eachKey, operationsOf } from "@quipu/state";
@@ -48,21 +48,31 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.ms);
       return;
     case "measure":
-      writeFileSync(command.file, String(liveBytes()));
+      writeFileSync(command.file, JSON.stringify(liveBytes()));
       return;
   }
 }
 
 let collectGarbage: (() => void) | undefined;
 
-function liveBytes(): number {
+/** The memory that a full garbage collection leaves. */
+export interface LiveBytes {
+  readonly objects: number;
+  /** The machine code and bytecode in the heap. */
+  readonly code: number;
+  readonly buffers: number;
+}
+
+function liveBytes(): LiveBytes {
   setFlagsFromString("--expose-gc");
   collectGarbage ??= runInNewContext("gc") as () => void;
   // Buffers are freed in the background, and the second collection waits for that.
   collectGarbage();
   collectGarbage();
   const { heapUsed, external } = process.memoryUsage();
-  return heapUsed + external;
+  const { code_and_metadata_size, bytecode_and_metadata_size } = getHeapCodeStatistics();
+  const code = code_and_metadata_size + bytecode_and_metadata_size;
+  return { objects: heapUsed - code, code, buffers: external };
 }
 
 /**

@@ -12,7 +12,6 @@ import { drawFault, type Fault, type FaultContext, faultsOf, kill } from "./faul
 import { Ledger, patienceMs } from "./ledger.ts";
 import type { Admissions } from "./plan-ledger.ts";
 import {
-  liveMemory,
   problemOf,
   type Sample,
   sampleDatabase,
@@ -58,7 +57,8 @@ export async function runEndurance(options: EnduranceOptions): Promise<Endurance
       if (round % 2 === 0) yield round < 4 || round % 4 === 0 ? split : merge;
       // Each shard takes memory, so all these samples follow a merge.
       const measuresLive = options.isMemoryRun && round % 4 === 2;
-      const run: Fault["run"] = (context) => (isWatched ? watch(context, samples, measuresLive) : delay(quietMs));
+      const run: Fault["run"] = (context) =>
+        isWatched ? watch(context, samples, measuresLive, ledger) : delay(quietMs);
       yield { name: "no fault", weight: 0, run };
       // A problem may end the run after any fault.
       requestsPerSecond = Math.round(((ledger?.requests ?? 0) * 1000) / (performance.now() - startMs));
@@ -109,7 +109,12 @@ const merge: Fault = {
 };
 
 /** Samples the first node, and the size of the datastore, once a second during a time without faults. */
-async function watch({ cluster, note }: FaultContext, samples: Sample[], measuresLive: boolean): Promise<void> {
+async function watch(
+  { cluster, note }: FaultContext,
+  samples: Sample[],
+  measuresLive: boolean,
+  ledger: Ledger | undefined,
+): Promise<void> {
   const { nodes, datastore } = cluster;
   const { server, dataDirectory } = nodes[0] as LocalNode;
   for (let ms = 0; ms < quietMs; ms += 1_000) {
@@ -117,9 +122,10 @@ async function watch({ cluster, note }: FaultContext, samples: Sample[], measure
     if (server.pid !== undefined && server.isRunning) samples.push(sampleProcess(server.pid, dataDirectory));
   }
   if (measuresLive) {
-    const sample = await sampleLiveMemory(nodes[0] as LocalNode);
+    const [sample, text] = await sampleLiveMemory(nodes[0] as LocalNode);
     samples.push(sample);
-    note(`${liveMemory} ${sample[liveMemory]?.toFixed(1)}`);
+    // The state has the keys of the last ten minutes, so it grows if a busy machine becomes faster.
+    note(`${text}; ${ledger?.requests} requests so far`);
   }
   if (datastore === undefined) return;
   samples.push(await sampleDatabase(datastore.endpoints[0] as string));

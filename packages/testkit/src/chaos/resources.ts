@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import type { FaultCommand } from "../fault-node.ts";
+import type { FaultCommand, LiveBytes } from "../fault-node.ts";
 
 /** Amounts by the name of the resource, which includes the unit. */
 export type Sample = Readonly<Record<string, number>>;
@@ -32,11 +32,15 @@ export function sampleProcess(pid: number, dataDirectory: string): Sample {
   };
 }
 
-/** Measures the heap and the buffers that a full garbage collection leaves in a node that runs `fault-node.ts`. */
-export async function sampleLiveMemory({ server, dataDirectory }: LocalNode): Promise<Sample> {
+/** Measures the live memory of a node that runs `fault-node.ts`. The text names its parts. */
+export async function sampleLiveMemory({ server, dataDirectory }: LocalNode): Promise<readonly [Sample, text: string]> {
   const file = `${dataDirectory}.live-bytes`;
   await server.tell({ type: "measure", file } satisfies FaultCommand);
-  return { [liveMemory]: Number(readFileSync(file, "utf8")) / mebibyte };
+  const { objects, code, buffers } = JSON.parse(readFileSync(file, "utf8")) as LiveBytes;
+  const all = objects + code + buffers;
+  const parts = Object.entries({ all, objects, code, buffers });
+  const text = parts.map(([name, bytes]) => `${name} ${(bytes / mebibyte).toFixed(1)}`).join(", ");
+  return [{ [liveMemory]: all / mebibyte }, `${liveMemory}: ${text}`];
 }
 
 /** The files of a PostgreSQL database never shrink, so they show its peak. The live rows show what the nodes keep. */
@@ -78,7 +82,7 @@ export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
       resource === liveMemory
         ? medians[2] - medians[0] <= liveMebibytesMax
         : medians[2] - medians[1] <= Math.max(tolerance.amount, tolerance.share * medians[1]);
-    return { resource, medians, isLevel };
+    return { resource, medians, isLevel: isLevel && !medians.some(Number.isNaN) };
   });
 }
 
